@@ -76,7 +76,7 @@ class Agent:
         self._config = config
         self._fast = fast or config.stop == "fast"
         self._takeover = takeover
-        self._log_may_be_ahead = is_standalone and config.kafka is not None
+        self._is_standalone = is_standalone
         self._around = surroundings or of_this_machine(config)
         self._clock = self._around.clock
         self._metrics = Metrics()
@@ -150,7 +150,7 @@ class Agent:
         self._engine = Engine(
             node_id=config.node_id, store=store, logs=logs, clock=self._clock, workers=workers,
             config=config.engine.on(config.object_store), lease=self._lease, report=self._report,
-            registry=self._metrics.registry, crashed=self._crashed, log_may_be_ahead=self._log_may_be_ahead,
+            registry=self._metrics.registry, crashed=self._crashed, is_standalone=self._is_standalone,
         )  # fmt: skip
         self._heartbeats = self._around.beats(self._heard, self._crashed)
         http = self._around.http(

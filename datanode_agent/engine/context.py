@@ -42,7 +42,7 @@ class Context:
     report: Callable[[Report], None]
     metrics: EngineMetrics
     memory: MemoryBudget
-    log_may_be_ahead: bool = False  # of the store, without a new generation: that of a standalone may be set back
+    is_standalone: bool = False  # then its store may be set back without a new generation
     incarnation: int = 0
     level: int = 1  # the feature level that is active, as far as it has heard
     lanes: dict[int, OwnLane] = field(default_factory=dict)

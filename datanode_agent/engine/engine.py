@@ -59,14 +59,14 @@ class Engine:
         report: Callable[[Report], None],
         registry: CollectorRegistry | None = None,
         crashed: Callable[[BaseException], None] = lambda _: None,
-        log_may_be_ahead: bool = False,
+        is_standalone: bool = False,
     ) -> None:
         """`crashed` is told of a defect behind which the process must not go on."""
         self.stores_unreached: tuple[str, ...] = ()  # the agent sets it, for the heartbeat
         self._crashed = crashed
         self._context = Context(
             node_id, store, logs, clock, workers, config, lease, report, EngineMetrics(registry),
-            MemoryBudget(config.memory_budget_bytes), log_may_be_ahead,
+            MemoryBudget(config.memory_budget_bytes), is_standalone,
         )  # fmt: skip
         self._regions: dict[int, Region] = {}
         self._departed = Departed()

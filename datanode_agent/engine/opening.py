@@ -165,12 +165,15 @@ class Opener:
                 sealed[following.lane] = await self._replays.of(following.lane, region.region_id).seal()
                 seal_ms += self._context.clock.now_ms() - began_ms
                 continue
+            whole = following
             if current is not None and self._log_may_be_ahead(current, order):
                 following = await self._without_lost_history(region, current, following, warm)
             with Slot(self._context.clock, self._claims) as slot:
                 written = await self._manifests.put(following, slot)
                 counts = written is not None and await self._manifests.counts(written, slot)
             if written is not None and counts:
+                if following is not whole:
+                    _tell_of_cuts(whole, following)
                 named = {stay.key for stay in written.stays}
                 done = (stay for stay in (current.stays if current else ()) if stay.key not in named)
                 region.left = [replace(stay, end=stay.covered) for stay in done]  # its last owner may not have said so
@@ -181,24 +184,21 @@ class Opener:
 
     def _log_may_be_ahead(self, current: Manifest, order: Order) -> bool:
         """Whether the store may have gone back since that manifest. A log in Kafka does not go back with it."""
-        return self._context.log_may_be_ahead or generation_of(current.epoch) < generation_of(order.epoch)
+        is_new = self._context.is_standalone or generation_of(current.epoch) < generation_of(order.epoch)
+        return is_new and not self._context.logs.in_store
 
     async def _without_lost_history(
         self, region: Region, current: Manifest, following: Manifest, warm: dict[StayKey, Warm]
     ) -> Manifest:
-        """That claim, with each stay ended before its first entry that came behind a manifest which is lost.
+        """That claim, with each stay ended before its first entry that came behind changes which are lost.
 
         Such an entry has a schema that `current` lacks, or an epoch that is not below that of the claim. Both numbers
-        are given out again: its values would show in other columns, or hide later writes. Raises OpenFailed.
+        may be given out again: its values would show in other columns, or hide later writes. Raises OpenFailed.
         """
         stays, version = list(following.stays), current.schema.version
         for at, stay in enumerate(following.stays):
             rows = [] if stay.end is None else (await self._found(region, stay, warm, current.epoch))[0].rows
             if lost := next((r for r in rows if r.schema_version > version or r.epoch >= following.epoch), None):
-                log.warning(
-                    "log_ahead_of_store", region_id=region.region_id, lane=str(stay.lane), position=lost.position,
-                    means="the object store has gone back, and the writes from this position on are lost with it",
-                )  # fmt: skip
                 stays[at] = replace(stay, end=lost.position)
         return replace(following, stays=tuple(stays))
 
@@ -343,6 +343,14 @@ class Opener:
 
     def _lanes_named(self, order: Order) -> set[Lane]:
         return {*order.over, *(end.lane for end in order.ends)}
+
+
+def _tell_of_cuts(whole: Manifest, cut: Manifest) -> None:
+    for stay in (stay for stay in cut.stays if stay not in whole.stays):
+        log.warning(
+            "log_ahead_of_store", region_id=cut.region, lane=str(stay.lane), position=stay.end,
+            means="the object store or metasrv has gone back, and the writes from this position on are lost with it",
+        )  # fmt: skip
 
 
 def _give_up(order: Order, name: str, said: str, stay: StayKey | None = None) -> None:

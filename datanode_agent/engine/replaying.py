@@ -202,12 +202,16 @@ class LaneReplay:
         """
         clock, memory = self._context.clock, self._context.memory
         log.info("replay_put_off", lane=str(self.lane), used_bytes=memory.used_bytes, budget_bytes=memory.limit_bytes)
-        lowest, until_ms = memory.used_bytes, clock.now_ms() + ROOM_WAIT_MS
-        while memory.used_bytes > memory.limit_bytes and clock.now_ms() < until_ms:
+        lowest, until_ms = self._used_bytes(), clock.now_ms() + ROOM_WAIT_MS
+        while (used := self._used_bytes()) > memory.limit_bytes and clock.now_ms() < until_ms:
+            if used < lowest:
+                lowest, until_ms = used, clock.now_ms() + ROOM_WAIT_MS
             await clock.sleep(self._context.config.retry_ms)
-            if memory.used_bytes < lowest:
-                lowest, until_ms = memory.used_bytes, clock.now_ms() + ROOM_WAIT_MS
-        self._least_bytes = memory.used_bytes if memory.used_bytes > memory.limit_bytes else 0
+        self._least_bytes = used if used > memory.limit_bytes else 0
+
+    def _used_bytes(self) -> int:
+        """With the rows of regions that have read their log, and still wait for their claim."""
+        return self._context.memory.used_bytes + self._all_held()
 
     async def _pass(self, demux: Demux, end: int | None) -> Demux:
         """Read what `demux` collects, up to `end` or to the seal. What is there already is read while that is put."""

@@ -10,7 +10,10 @@ async def outcome_of(task: "asyncio.Future[T]") -> T:
     """Wait for the task and return its result. Cancelling the caller does not cancel the task."""
     if not task.done():
         await asyncio.wait([task])
-    return task.result()
+    try:
+        return task.result()
+    finally:
+        del task  # else its error, this frame and the task would keep each other, and the requests of all callers
 
 
 def outcome_seen(task: "asyncio.Future[Any]") -> None:

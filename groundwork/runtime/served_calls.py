@@ -223,6 +223,8 @@ class _Many:
                 async for one in found:
                     await self._send(handler.response_serializer(one))
             last = END_AND_FREE
+        except asyncio.CancelledError:
+            return  # its stream has ended. A cancelled task would keep its frames, in a cycle with them
         except _Aborted as aborted:
             last = aborted.told(0)
         except Exception as error:  # noqa: BLE001  _unknown() logs it
@@ -284,6 +286,8 @@ class _Uploads:
                 aclosing(handler.stream_stream(self._taken(requests), context)) as found,
             ):
                 answer = HEAD.pack(0, ANSWER, 0) + handler.response_serializer(await anext(found))
+        except asyncio.CancelledError:
+            return  # its stream has ended. A cancelled task would keep its frames, in a cycle with them
         except _Aborted as aborted:
             answer = aborted.told(0)
         except Exception as error:  # noqa: BLE001  _unknown() logs it

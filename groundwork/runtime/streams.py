@@ -175,7 +175,9 @@ class TcpStream(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         if self._receive is not None:
-            self._receive(None)
+            # Whoever serves it refers to it. In such a cycle, all that came would stay until the collector comes.
+            receive, self._receive, self._parts = self._receive, None, []
+            receive(None)
 
     # ---------------------------------------------------------------- Stream
 

@@ -58,8 +58,8 @@ class _Answer(http.client.HTTPResponse):
         return size
 
     def beginning(self) -> str:
-        """Of its body. An answer of 2xx is not kept waiting for a body that may never end."""
-        if 200 <= self.status < 300 and self.length is None:
+        """Of its body. That of a 2xx is not waited for: nobody needs it, and it may never end."""
+        if 200 <= self.status < 300:
             return ""
         return self.read(SAID_BYTES_MAX).decode(errors="replace").strip()
 
@@ -77,8 +77,8 @@ class Endpoint:
                 raise BadInput("url", "a user name or a password in it would not be sent: leave them out")
             self._secure, self.host, self._port = parts.scheme == "https", parts.hostname or "", parts.port
             self.host.encode("idna")
-        except ValueError as error:
-            raise BadInput("url", f"its host or port cannot be used: {error}") from error
+        except ValueError:  # it may have a part of a password
+            raise BadInput("url", "its host is no name or address, or its port is no number up to 65535") from None
         if not _URL.fullmatch(url) or not self.host:
             raise BadInput("url", "it must begin with https://HOST or http://HOST, and be in ASCII without spaces")
         self._path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")

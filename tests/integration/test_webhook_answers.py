@@ -16,7 +16,7 @@ CHUNKED = b"\r\ntransfer-encoding: chunked\r\n\r\n"
 
 @pytest.mark.parametrize("url", [
     "http://a..b/secret", "http://ann:secret@host/", "http://host/?token=secret ", "htp://host/secret",
-    "http://host/secret\u00e9", "http:///secret",
+    "http://host/secret\u00e9", "http:///secret", "http://ann:secret/x@host/",
 ])  # fmt: skip
 def test_a_url_that_cannot_work_is_refused_at_once(url: str) -> None:
     """One with a space was taken, and the audit then had its token, in the reason for each refusal."""
@@ -28,14 +28,15 @@ def test_a_url_that_cannot_work_is_refused_at_once(url: str) -> None:
 @pytest.mark.parametrize(("sent", "answer"), [
     (b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: </>\r\n\r\nHTTP/1.1 204 OK\r\n\r\n", (204, "")),
     (b"HTTP/1.1 200 OK" + CHUNKED + b"2\r\nok\r\n", (200, "")),
+    (b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nok", (200, "")),
     (b"HTTP/1.1 409 No" + CHUNKED + b"2\r\nno\r\n0\r\n\r\n", (409, "no")),
     (b"HTTP/1.1 409 No" + CHUNKED + b"-1\r\n", (409, "IncompleteRead(0 bytes read)")),
-], ids=["hints before it", "a body that never ends", "a refusal in chunks", "a chunk without a limit"])  # fmt: skip
+], ids=["hints before it", "an endless body", "half a body", "a refusal", "a chunk without a limit"])  # fmt: skip
 def test_the_final_status_counts_while_the_connection_stays_open(sent: bytes, answer: tuple[int, str]) -> None:
     """An event that was taken came again and again, and a chunk of size -1 filled the memory of the leader."""
 
     def reply() -> None:
-        with server.accept()[0] as connection:
+        with server.accept()[0] as connection, suppress(ConnectionResetError):
             connection.sendall(sent)
             while connection.recv(1 << 16):
                 pass

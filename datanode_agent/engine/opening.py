@@ -197,7 +197,10 @@ class Opener:
         """
         stays, version = list(following.stays), current.schema.version
         for at, stay in enumerate(following.stays):
-            rows = [] if stay.end is None else (await self._found(region, stay, warm, current.epoch))[0].rows
+            if stay.end is None:
+                continue
+            self._replays.of(stay.lane, region.region_id).is_read_first = True
+            rows = (await self._found(region, stay, warm, current.epoch))[0].rows
             if lost := next((r for r in rows if r.schema_version > version or r.epoch >= following.epoch), None):
                 stays[at] = replace(stay, end=lost.position)
         return replace(following, stays=tuple(stays))

@@ -37,6 +37,7 @@ class LaneReplay:
         self.seal_ms = 0.0
         self.users: set[int] = set()  # the regions that asked for it, and have not left
         self.held: list[Demux] = []  # of the shared passes, until their regions have left
+        self.is_read_first = False  # its regions claim only once they have read it
         self._context = context
         self._all_held = all_held
         self._puts_off = False  # a pass had no room for all of its regions
@@ -210,8 +211,8 @@ class LaneReplay:
         self._least_bytes = used if used > memory.limit_bytes else 0
 
     def _used_bytes(self) -> int:
-        """With the rows of regions that have read their log, and still wait for their claim."""
-        return self._context.memory.used_bytes + self._all_held()
+        """With the rows that wait for their claims, where those come last. Elsewhere that would slow a failover."""
+        return self._context.memory.used_bytes + (self._all_held() if self.is_read_first else 0)
 
     async def _pass(self, demux: Demux, end: int | None) -> Demux:
         """Read what `demux` collects, up to `end` or to the seal. What is there already is read while that is put."""

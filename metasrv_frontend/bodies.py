@@ -29,7 +29,7 @@ class UnknownEncoding(MetasrvError):
 
 
 class Bodies:
-    """Reads them. An unpacked one is counted only once it is there, so only a few are unpacked at a time."""
+    """Reads the bodies of requests. Only a few are unpacked at a time, since each is counted only afterwards."""
 
     def __init__(self, workers: Workers) -> None:
         self._workers, self._unpacking = workers, asyncio.Semaphore(UNPACKED_AT_ONCE)

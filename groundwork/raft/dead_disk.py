@@ -1,7 +1,7 @@
 """A replica at rest writes nothing. With a dead disk it would seem healthy, and end when an election needs it.
 
 So one byte is written into its lock file now and then. Nothing waits for that: a slow disk starts no election.
-The same holds for a folder that was moved, or that a disk was mounted over.
+Each such attempt also checks that the folder was not moved, and that no disk was mounted over it.
 """
 
 import asyncio
@@ -20,13 +20,13 @@ _DEAD = frozenset({*BROKEN, errno.EROFS})
 
 
 async def until_dead(folder: Path, disk: Disk, hangs: asyncio.Event) -> str:
-    """Wait until the disk is dead or the folder is another one, and say so. A full disk may get room again.
+    """Wait until the disk is dead or the folder was replaced, and return the reason.
 
-    `hangs` is set for as long as an attempt is overdue.
+    A full disk does not count, since it may get room again. `hangs` is set for as long as an attempt is overdue.
     """
 
     def attempt() -> None:
-        is_deleted(first, folder / "lock")  # only for its Moved: a deleted journal is written anew from memory
+        is_deleted(first, folder / "lock")  # it raises Moved; a deleted folder is left to the journal
         descriptor = disk.open(folder / "lock")  # one of its own, since an attempt that hangs outlives the replica
         try:
             disk.write(descriptor, b"\n", 0)

@@ -58,7 +58,7 @@ class _Answer(http.client.HTTPResponse):
         return size
 
     def beginning(self) -> str:
-        """Of its body. That of a 2xx is not waited for: nobody needs it, and it may never end."""
+        """The first bytes of the body. The body of a 2xx is not read: nobody needs it, and it may never end."""
         if 200 <= self.status < 300:
             return ""
         return self.read(SAID_BYTES_MAX).decode(errors="replace").strip()

@@ -1,7 +1,7 @@
 """What a call of Flight SQL has taken in leaves the memory when the call ends.
 
-gRPC would keep it in cycles of references. The collector of garbage counts objects and not bytes, so it may stay away
-for gigabytes.
+gRPC would keep it in reference cycles. The garbage collector counts objects and not bytes, so gigabytes may pile up
+before it runs.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -19,7 +19,7 @@ def received(requests: AsyncIterator[T]) -> aclosing[AsyncGenerator[T]]:
 
 
 async def abort(context: "grpc.aio.ServicerContext[Any, Any]", status: grpc.StatusCode, why: str) -> None:
-    """As context.abort(). The call keeps that error, and the error keeps all frames that it has passed."""
+    """End the call as context.abort() does. Then clear the traceback of that error, whose frames hold the request."""
     try:
         await context.abort(status, why)
     except grpc.aio.AbortError as error:

@@ -182,6 +182,7 @@ async def test_a_replica_without_a_leader_calls_no_state_file_wrong(receiver: _R
     async with replica(config, without_a_leader):
         files = [f"--secret-file={_secret(tmp_path)}", f"--state={state}"]
         told = await asyncio.to_thread(CliRunner().invoke, cli, [*typed, *files])
+    assert (told.exit_code, "has no state yet" in told.stderr) == (3, True), told.stderr
     assert "delete that file" not in told.stderr
 
 

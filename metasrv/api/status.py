@@ -162,6 +162,7 @@ class StatusFace:
             regions=len(state.regions),
             regions_by_phase={name: n for name, n in state.shown_phases(self._clock.wall_ms()).items() if n},
             lease_ms=state.config.lease_ms,
+            lease_held_ms=state.config.lease_held_ms,
             # Those of a standalone ask for a certificate that its operators do not have.
             stores=[] if self._config.object_store.tls else sorted(self._config.object_store.sites),
             feature_level=state.feature_level,

@@ -25,10 +25,11 @@ def of_silence(status: admin_pb2.StatusReply) -> Iterator[Finding]:
     names, for_ms = listed([node.node_id for node in silent]), max(node.silent_ms for node in silent)
     scopes = {"cluster", *(f"node/{n.node_id}" for n in silent), *(f"site/{site_of(n.locality)}" for n in silent)}
     paused = next((pause.scope for pause in status.pauses if pause.scope in scopes), "")
+    lease_ms = max(status.lease_ms, status.lease_held_ms)
     if paused:
         cure = f"`metactl resume {pasted(paused)}`, and others get what it has"
-    elif for_ms < 2 * status.lease_ms:
-        cure = f"wait: after {status.lease_ms / 1000:,.1f} s of silence others get what it has"
+    elif for_ms < 2 * lease_ms:
+        cure = f"wait: after {lease_ms / 1000:,.1f} s of silence others get what it has"
     else:
         cure = f"`metactl explain {silent[0].node_id}` says why others do not get what it has"
     regions, have = regions_said(sum(node.regions for node in silent)), "has" if len(silent) == 1 else "have"

@@ -5,8 +5,10 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
+from groundwork.protos.metasrv.v1.admin_pb2 import Node, StatusReply
 from metasrv.core.commands import SetConfig
 from metasrv.core.explain import explain_node, explain_region
+from metasrv.core.silence import of_silence
 from tests.core.metasrv.world import World, three_nodes
 
 LONG_MS, SHORT_MS = 3_000, 600
@@ -92,3 +94,10 @@ def test_who_is_silent_meanwhile_is_not_called_well() -> None:
         f"{owner} is silent, and is not failed over while an earlier lease of 3,000 ms may still run."
     )
     assert "is silent" in explain_region(state, region_id, inventory)[0]
+
+
+def test_the_doctor_names_the_lease_that_is_waited_for() -> None:
+    """It promised a failover after the shorter one."""
+    silent = Node(node_id="dn-1", locality="site-1/a", status="up", silent_ms=1_000, regions=4)
+    (found,) = of_silence(StatusReply(leader_id="m-1", nodes=[silent], lease_ms=SHORT_MS, lease_held_ms=LONG_MS))
+    assert found.cure.startswith("wait: after 3.0 s")

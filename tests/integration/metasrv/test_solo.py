@@ -61,7 +61,7 @@ async def test_register_beat_orders_report(tmp_path: Path) -> None:
 
 async def test_a_shorter_lease_is_granted_at_once_and_judged_by_later(tmp_path: Path) -> None:
     """A replica whose configuration has a shorter lease keeps in the state that datanodes may hold the longer one."""
-    async with solo(tmp_path) as (service, _), datanode(service.config.listen, "dn-1") as node:
+    async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as node:
         service.config = replace(service.config, timing=Timing(lease_ms=1_000, beat_ms=100, tick_ms=20))
 
         async def shorter() -> bool:
@@ -69,6 +69,7 @@ async def test_a_shorter_lease_is_granted_at_once_and_judged_by_later(tmp_path: 
 
         await eventually(shorter)
         assert service.machine.state.config.lease_ms_max == LEASE_MS
+        assert (await AdminClient(routes.calls).status()).lease_held_ms == LEASE_MS
 
 
 async def test_a_quiet_stream_says_that_it_lives(tmp_path: Path) -> None:

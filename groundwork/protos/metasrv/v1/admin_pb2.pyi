@@ -400,6 +400,7 @@ class StatusReply(_message.Message):
     STORES_HIDDEN_FIELD_NUMBER: _builtins.int
     STORES_AT_RISK_FIELD_NUMBER: _builtins.int
     STORES_DOWN_FIELD_NUMBER: _builtins.int
+    LEASE_HELD_MS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     revision: _builtins.int
     term: _builtins.int
@@ -421,6 +422,8 @@ class StatusReply(_message.Message):
     """then: what is wrong there, or "" """
     stores_down: _builtins.bool
     """then: they take no new object"""
+    lease_held_ms: _builtins.int
+    """a longer lease of before, which a datanode may still hold; 0 where there is none"""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___Replica]: ...
     @_builtins.property
@@ -470,10 +473,11 @@ class StatusReply(_message.Message):
         stores_hidden: _builtins.bool = ...,
         stores_at_risk: _builtins.str = ...,
         stores_down: _builtins.bool = ...,
+        lease_held_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "in_etcd", b"in_etcd", "leader_id", b"leader_id", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stores_at_risk", b"stores_at_risk", "stores_down", b"stores_down", "stores_hidden", b"stores_hidden", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "closed", b"closed", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "in_etcd", b"in_etcd", "leader_id", b"leader_id", "lease_held_ms", b"lease_held_ms", "lease_ms", b"lease_ms", "nodes", b"nodes", "pauses", b"pauses", "regions", b"regions", "regions_by_phase", b"regions_by_phase", "replicas", b"replicas", "revision", b"revision", "settings", b"settings", "stores", b"stores", "stores_at_risk", b"stores_at_risk", "stores_down", b"stores_down", "stores_hidden", b"stores_hidden", "stuck", b"stuck", "stuck_opening", b"stuck_opening", "tables", b"tables", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

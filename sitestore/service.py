@@ -13,6 +13,7 @@ from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1 import sitestore_pb2_grpc as pb_grpc
 from groundwork.raft import RaftConfig
 from groundwork.raft.again import check_not_interrupted, group_id
+from groundwork.raft.moved import Moved
 from groundwork.runtime.calls import plain_calls
 from groundwork.runtime.certificates import check_says_role
 from groundwork.runtime.clock import boottime_ms
@@ -144,14 +145,11 @@ class Service:
     def status(self) -> pb.StatusReply:
         """This site as it is now."""
         machine, names = self._machine, self._machine.names
-        free_bytes = self._disk.free_bytes(self._folder)
-        if not machine.bodies_hang:  # they may have a disk of their own
-            free_bytes = min(free_bytes, self._bodies.free_bytes())
         told = pb.StatusReply(
             node_id=self.config.node_id, leader_id=self._raft.leadership().leader_id or "", revision=names.revision,
             objects=len(names), bytes=names.size, lacking=len(machine.unseen), lacking_bytes=machine.unseen_bytes,
             lost=len(machine.lost), lost_bytes=machine.lost_bytes, lacks_only_new=machine.lacks_only_new,
-            free_bytes=free_bytes, waits_for=self.waits_for(),
+            free_bytes=self._free_bytes(), waits_for=self.waits_for(),
             witness=machine.is_witness, cluster_id=self._group_id, reserve_bytes=self.config.reserve_bytes,
             process=self._process, witness_id=self.config.witness or "",
         )  # fmt: skip
@@ -159,6 +157,17 @@ class Service:
             told.damaged = self._copies.times_damaged
             told.damaged_ms = int(boottime_ms() - self._copies.last_damaged_ms)
         return self._neighbours.tell(told, self.config.peers)
+
+    def _free_bytes(self) -> int:
+        """Of the fuller disk: the bodies may have one of their own. Raises Moved where a folder is gone."""
+        try:
+            free_bytes = self._disk.free_bytes(self._folder)
+            return free_bytes if self._machine.bodies_hang else min(free_bytes, self._bodies.free_bytes())
+        except FileNotFoundError as error:
+            raise Moved(
+                f"{error.filename} is gone: it was deleted or moved, or a disk was mounted over it."
+                " At its next start this store copies what it lacks. Keep the former folder until that is done"
+            ) from error
 
     def _both_have(self, revision: int) -> None:
         self._machine.both_have(revision, but_for_lost=self._neighbours.have_lost_any)

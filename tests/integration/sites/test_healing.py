@@ -13,6 +13,7 @@ from structlog.testing import capture_logs
 
 from groundwork.core.errors import Lost, StoreUnavailable
 from groundwork.objects.sites import SitesStore
+from groundwork.raft.moved import Moved
 from sitestore.environment import LIMITS
 from sitestore.service import Service
 from tests.integration.raft.cluster import until
@@ -309,3 +310,17 @@ async def test_p1_bodies_that_a_late_mount_hides_come_back(tmp_path: Path) -> No
         older.rename(folder)
         await store._spot_check.look()
         await until(lambda: len(list(folder.glob("large/*"))) == 2 and not store.status().lacking, "it has both again")
+
+
+@pytest.mark.slow
+async def test_a_store_whose_bodies_are_gone_says_so_and_gets_them_back(tmp_path: Path) -> None:
+    """It ended with a traceback."""
+    async with filled(tmp_path) as stores:
+        (tmp_path / "store-1" / "bodies").rename(tmp_path / "hidden")
+        with pytest.raises(Moved, match="store-1/bodies is gone"):
+            await asyncio.wait_for(stores.running["store-1"].failed(), PATIENCE_S)
+        await stores.stop("store-1")
+        await stores.start("store-1")
+        store = stores.running["store-1"]
+        await until(lambda: not store.waits_for() and is_whole(store), "it has them again")
+        assert list((tmp_path / "store-1" / "bodies").glob("large/*"))

@@ -17,6 +17,7 @@ from groundwork.core.table import Table
 
 TIME_MIN, TIME_MAX = -(1 << 63), (1 << 63) - 1  # inclusive and exclusive
 _UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
+LIMIT_MAX = (1 << 63) - 1  # a datanode takes no more, and a LIMIT with its OFFSET may come to more
 KEYS_MAX = 1_000  # for which regions are looked up: where a query names more, all are read
 _FLIPPED = {"<": ">", "<=": ">=", ">": "<", ">=": "<=", "=": "="}
 
@@ -164,7 +165,8 @@ def _need_of_scan(scan: Any, predicates: list[Any], table: Table) -> Need:
     texts = [tag.name for tag in table.schema.tags if tag.type == "string"]
     tags = tuple((name, chosen[name]) for name in texts if name in chosen)
     columns = frozenset(name for _, name in scan.projection() or [])
-    return Need(columns, from_ns, max(from_ns, to_ns), scan.fetch() or 0 if not predicates else 0, partitions, tags)
+    limit = 0 if predicates else min(scan.fetch() or 0, LIMIT_MAX)
+    return Need(columns, from_ns, max(from_ns, to_ns), limit, partitions, tags)
 
 
 def _partitions(

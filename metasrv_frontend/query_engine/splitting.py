@@ -35,6 +35,8 @@ TOLD_MAX = 100_000
 _OPERATOR = re.compile(r" (?:AND|OR|[-+*/%&|]+) ")
 SCHEMAS_KEPT = 256
 _COMPARED = re.compile(r'[<>=] Timestamp\w+\(-?\d+, Some\("[^"]*"\)\)')  # a time to which the zone does not matter
+_INTERVAL_NS = re.compile(r"nanoseconds: -?(\d{1,19})")  # what an interval has beside its months and days
+INTERVAL_NS_MAX = ((1 << 31) - 1) * 10**9  # Substrait has 32 bits for its seconds, and the engine lets them wrap around
 _ZONE = re.compile(r'Timestamp\w*\([-\w]+, (?:Some\()?"([^"]*)"')  # of a type or a time, as AT TIME ZONE makes them
 
 
@@ -47,6 +49,8 @@ def split(session: SessionContext, plan: LogicalPlan, query: Query, here: Sessio
     made = _COMPARED.sub("", told)
     if lost := {one for one in (zone, *_ZONE.findall(made)) if one != UTC and one in made}:
         return Split(why=f"plans lose the zone of a time that is made ({min(lost)[:WHY_MAX]}) as they travel")
+    if any(int(ns) > INTERVAL_NS_MAX for ns in _INTERVAL_NS.findall(told)):
+        return Split(why="plans lose an interval of more than 68 years in hours, minutes or seconds as they travel")
     forgotten = _FORGOTTEN.search(told)
     if forgotten:
         return Split(why=f"plans lose this as they travel: {forgotten[0][-WHY_MAX:]}")

@@ -1,5 +1,6 @@
 """Answers that the engine alone would get wrong without a word, and by which a DELETE would take other rows."""
 
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -145,3 +146,32 @@ async def test_a_number_beside_a_time_is_in_the_unit_of_its_column(tmp_path: Pat
         steps = "SELECT count(*) FROM (SELECT date_bin('1 second', ts) AS ts FROM t) WHERE ts = 0"
         assert await w.rows(steps) == [[1]]
         assert (await w.sql("SELECT * FROM (SELECT seen AS ts FROM t) WHERE ts > 8")).status_code == 400
+
+
+async def test_p1_a_long_interval_does_not_wrap_around(tmp_path: Path) -> None:
+    """P1: on its way to the regions it kept 32 bits of its seconds, and a DELETE took a row that it did not name."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, born TIMESTAMP)")
+        await c.world.sql("INSERT INTO t VALUES ('2024-01-01', '1940-01-01'), ('2024-01-02', '2020-01-01')")
+        for seconds in (2**31 - 1, 2**31, -(2**31) - 1):
+            asked = f"SELECT min(ts + INTERVAL '{seconds} seconds') FROM t"
+            assert await c.world.rows(asked) == [[1_704_067_200_000 + 1000 * seconds]], seconds
+        await c.world.sql("DELETE FROM t WHERE born + INTERVAL '700000 hours' < ts")
+        assert await c.world.rows("SELECT born FROM t") == [[1_577_836_800_000]]
+
+
+async def test_a_nan_does_not_hide_the_first_group(tmp_path: Path) -> None:
+    """Prometheus ends each series with one. Whether the winner was dropped depended on the order of the groups."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql("CREATE TABLE t (host STRING PRIMARY KEY, ts TIMESTAMP TIME INDEX, v DOUBLE)")
+        for values in permutations(("1", "2", "'NaN'")):
+            await c.world.sql(f"INSERT INTO t VALUES {', '.join(f'({n}, {n}, {v})' for n, v in enumerate(values))}")
+            asked = "SELECT min(v) FROM t GROUP BY ts ORDER BY 1 LIMIT 1"
+            assert await c.world.rows(asked) == [[1.0]], values
+
+
+async def test_the_largest_limit_beside_an_offset(tmp_path: Path) -> None:
+    """The regions were asked again until the deadline, and the error blamed a datanode."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(f"{TABLE}; INSERT INTO t (ts, n) VALUES (1, 7), (2, 7)")
+        assert await c.world.rows(f"SELECT n FROM t LIMIT {2**63 - 1} OFFSET 1") == [[7]]

@@ -318,7 +318,8 @@ async def test_a_store_whose_bodies_are_gone_says_so_and_gets_them_back(tmp_path
     async with filled(tmp_path) as stores:
         (tmp_path / "store-1" / "bodies").rename(tmp_path / "hidden")
         with pytest.raises(Moved, match="store-1/bodies is gone"):
-            await asyncio.wait_for(stores.running["store-1"].failed(), PATIENCE_S)
+            async with asyncio.timeout(PATIENCE_S):
+                await stores.running["store-1"].failed()
         await stores.stop("store-1")
         await stores.start("store-1")
         store = stores.running["store-1"]

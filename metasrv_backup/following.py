@@ -71,12 +71,13 @@ class Following:
         first, lacking, thin_ms, before_ms = True, False, self._clock.now_ms(), 0.0
         while True:
             began_ms, known = self._clock.now_ms(), Placement.of(self._cluster)
-            taking, self._waited_ms = self._begin(first or lacking), 0.0
+            taking, self._waited_ms, took_ms = self._begin(first or lacking), 0.0, 0.0
             try:
                 record = await taking.run(turn=None if lacking else self._give_way)
                 self._archive.go_on_from(record, known)
                 self._tell(record)
                 first = lacking = False
+                took_ms = self._clock.now_ms() - began_ms - self._waited_ms
             except MetasrvError as error:
                 if first and taking.in_its_place and isinstance(error, StoreUnavailable):
                     await self._thin(rule)  # else each start would end at the same full disk
@@ -85,7 +86,7 @@ class Following:
                 self._told(f"this backup failed, and the next one comes: {error}")
             began_ms += self._waited_ms
             # Where rounds take long, it rests as long as they take: a nightly backup that is not waited for needs that.
-            took_ms = self._clock.now_ms() - began_ms
+            # One that failed does not count, since it may have waited for a store, and rows wait for the next one.
             until_ms, before_ms = began_ms + max(every_ms, took_ms + min(took_ms, before_ms)), took_ms
             if self._clock.now_ms() >= thin_ms:  # also where it failed: it may be the room that is missing
                 await self._thin(rule)

@@ -4,10 +4,12 @@ import asyncio
 
 import pytest
 
+from groundwork.core.errors import StoreUnavailable
 from metasrv_backup import taking
 from metasrv_backup.core.documents import CONTENTS, PINNED, RECORDS, Record
 from metasrv_backup.core.keeping import HOUR_MS, to_prove
 from metasrv_backup.following import THIN_MS
+from metasrv_backup.patience import PATIENCE_MS
 from metasrv_backup.pruning import prune
 from tests.core.backup.test_following import _follow
 from tests.core.backup.world import World
@@ -42,6 +44,28 @@ def test_the_nightly_backup_finishes_beside_a_follower_that_is_late(seed: int, m
         assert min(one.ended_ms - one.began_ms for one in told if isinstance(one, Record)) > 10_000
         for task in work:
             task.cancel()
+
+    run_sim(main())
+
+
+def test_a_follower_does_not_rest_after_it_has_waited_in_vain() -> None:
+    """It took the wait for a full disk for work. Once there was room, it took no backup for five more minutes."""
+
+    async def main() -> None:
+        world, told = World(1), list[Record | str]()
+        await _written(world)
+
+        def failures() -> int:
+            return sum("this backup failed" in one for one in told if isinstance(one, str))
+
+        async def full(operation: str, key: str, when: str) -> None:
+            if (operation, when) == ("create", "before") and key.startswith(RECORDS) and told and failures() < 2:
+                raise StoreUnavailable("no space left on device")
+
+        work = _follow(world, told, full, every_ms=10_000)
+        await asyncio.sleep(2 * PATIENCE_MS / 1000 + 90)
+        work.cancel()
+        assert failures() == 2 and [type(one) for one in told[-2:]] == [Record, Record]
 
     run_sim(main())
 

@@ -211,7 +211,9 @@ class World:
                 store: ObjectStore = DirectoryStore(Path(config.directory), self.workers, only_read, mends=True)
             else:
                 store = open_object_store(config, self.workers, slowness=SLOWNESS)
-        except BadInput as error:  # it speaks of a configuration file
+        except BadInput as error:
+            if not error.field.startswith("object_store"):  # that is a setting, and this command has no file of them
+                raise
             raise BadInput("PLACE", str(error).removeprefix(f"{error.field}: ")) from error
         return config, store
 

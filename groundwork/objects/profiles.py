@@ -79,7 +79,7 @@ def _read(profile: str) -> dict[str, str]:
         section = profile if variable == "AWS_SHARED_CREDENTIALS_FILE" or profile == "default" else f"profile {profile}"
         file = configparser.ConfigParser(interpolation=None, strict=False, default_section="")
         try:
-            if not file.read(path, encoding="utf-8") and os.access(path, os.F_OK):
+            if not file.read(path, encoding="utf-8-sig") and os.access(path, os.F_OK):
                 log.warning("profile_not_read", reason=f"{path} is there, and this account cannot read it")
         except (configparser.Error, UnicodeDecodeError) as error:
             raise BadInput(path, f"cannot be read: {str(error).splitlines()[0]}") from error

@@ -35,8 +35,10 @@ LARGE_BYTES = 4 << 20  # larger than any object of a lane
 TIMED_BYTES = 128 << 10  # a larger body has time for all that share the line with it
 _NEVER = timedelta(days=1)  # the client has a limit of its own, and knows no other way to have none
 METADATA_SERVICE = "169.254.169.254"  # whom the client asks for credentials where the environment holds none
+_KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _FIRST_ENDPOINT = "AWS_ENDPOINT_URL_S3"  # the client prefers it to any endpoint that it is told
-_URL = re.compile(r"https?://([\w.-]+|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?(/\S*)?")
+_URL = re.compile(r"https?://([\w.-]+|\[[0-9A-Fa-f:.]+\])(:(?P<port>\d{1,5}))?(/\S*)?")
+_PLAIN = re.compile(r"[\w.:/-]*", re.ASCII)  # what a bucket or a region may have, since they become part of a URL
 _STATUS = re.compile(r"status code: (\d{3})")
 _BEHIND_ITS_END = re.compile(r"status code: 416|Invalid range")  # the latter of stores that are no server
 _WHOLE = "non-partial response"  # HTTP lets a server send it all; rclone does where the range has all of it
@@ -160,7 +162,7 @@ class ObstoreStore:
 
 def open_s3(config: ObjectStoreConfig, slowness: int = 1) -> ObstoreStore:
     """The store of `[object_store] s3_*`; credentials come from the environment, or a profile. Raises BadInput."""
-    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
+    for name in (*_KEYS, "AWS_SESSION_TOKEN"):
         if not os.environ.get(name, "").isprintable():  # the client would fail with a page of its own defects
             raise BadInput(name, "it has the end of a line or another control character in it: remove that")
     # Amazon takes no put without a checksum where a bucket has Object Lock. The signature needs this one anyway.
@@ -170,6 +172,9 @@ def open_s3(config: ObjectStoreConfig, slowness: int = 1) -> ObstoreStore:
         options["endpoint"] = endpoint
     if config.s3_region:
         options["region"] = config.s3_region
+    _check_names(config, options.get("region", ""))
+    if "credential_provider" not in options and len(unset := [key for key in _KEYS if not os.environ.get(key)]) == 1:
+        raise BadInput(unset[0], f"it is not set: set both {' and '.join(_KEYS)}, or neither")
     client: Any = {
         "timeout": _NEVER,
         "connect_timeout": timedelta(milliseconds=REQUEST_TIMEOUT_MS // 4),
@@ -194,6 +199,19 @@ def open_s3(config: ObjectStoreConfig, slowness: int = 1) -> ObstoreStore:
         raise BadInput("object_store.s3_prefix", why) from error
 
 
+def _check_names(config: ObjectStoreConfig, region: str) -> None:
+    """Raise BadInput for a blank or the like in the bucket or the region. The client would panic at it."""
+    named = {"object_store.s3_bucket": config.s3_bucket}
+    if region:
+        named["object_store.s3_region" if config.s3_region else "the region of the AWS profile"] = region
+    else:
+        variable = "AWS_REGION" if "AWS_REGION" in os.environ else "AWS_DEFAULT_REGION"
+        named[variable] = os.environ.get(variable, "")
+    for setting, name in named.items():
+        if not _PLAIN.fullmatch(name):  # it is not quoted, since keys may have got into it
+            raise BadInput(setting, "it has a blank or another character that no such name has: write the name alone")
+
+
 def _endpoint(config: ObjectStoreConfig) -> str:
     """The URL of the store, or "" for Amazon's. Raises BadInput."""
     setting, url = "object_store.s3_endpoint", config.s3_endpoint
@@ -207,7 +225,8 @@ def _endpoint(config: ObjectStoreConfig) -> str:
         setting, url = "AWS_ENDPOINT_URL", os.environ.get("AWS_ENDPOINT_URL", "")
     if "@" in url and not _URL.fullmatch(url):
         raise BadInput(setting, "it has keys in it: put them into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
-    if url and not _URL.fullmatch(url):  # the client would fail at its first request, with a page of its own defects
+    # The client would fail at its first request, with a page of its own defects.
+    if url and not ((found := _URL.fullmatch(url)) and int(found["port"] or 0) < 1 << 16):
         raise BadInput(setting, f"{url} is no URL: write it as http://localhost:9000 or https://objects.example.net")
     return url
 

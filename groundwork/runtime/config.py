@@ -4,6 +4,7 @@ import difflib
 import re
 import sys
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 from types import UnionType
 from typing import Annotated, Any, Literal, NoReturn, TypeVar, Union, get_args, get_origin, get_type_hints
@@ -15,6 +16,7 @@ from groundwork.core.errors import BadInput
 
 T = TypeVar("T")
 _UNKNOWN = re.compile(r"unknown field `(.+)`")
+_LOGIN = re.compile(r"(?<=['\"]).*@")  # before the host of a URL, where it may have a password
 _NAME = "[a-z0-9][a-z0-9-]{0,62}"
 _PORT = r"(?!0)(\d{1,4}|[1-5]\d{4}|6[0-4]\d{3}|65[0-4]\d\d|655[0-2]\d|6553[0-5])"
 
@@ -30,7 +32,8 @@ SiteAndZone = Annotated[str, _text(f"{_NAME}/{_NAME}", "of the form site/zone, a
 Address = Annotated[
     str, _text(rf"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+):{_PORT}", "of the form host:port with a port from 1 to 65535")
 ]
-Folder = Annotated[str, _text("(?s:.+)", "the path of a folder")]  # an empty one would mean the current folder
+# An empty path would mean the current folder, and only a shell takes ~ for the home.
+Folder = Annotated[str, _text("(?!~)(?s:.+)", "the path of a folder, written out and without ~")]
 Generation = Annotated[int, msgspec.Meta(ge=1, le=1 << 20)]
 LogLevel = Literal["debug", "info", "warning", "error"]
 
@@ -147,9 +150,21 @@ def read_config(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise BadInput("--config", f"cannot read {path}: {error.strerror}") from error
     try:
-        return tomllib.loads(raw.decode())
+        values = tomllib.loads(raw.decode("utf-8-sig"))  # editors on Windows begin a file with a byte order mark
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise BadInput(str(path), f"not valid TOML: {error}") from error
+    for field in _pasted(values):
+        raise BadInput(str(path), f"{field}: it has the content of a file: put that into a file, and name it here")
+    return values
+
+
+def _pasted(values: dict[str, Any]) -> Iterator[str]:
+    """The settings that have a key or a secret where its file belongs. An error about that file would print it."""
+    for name, value in values.items():
+        if isinstance(value, dict):
+            yield from (f"{name}.{inner}" for inner in _pasted(value))
+        elif isinstance(value, str) and ("-----BEGIN " in value or value.startswith("whsec_")):
+            yield name
 
 
 def typed_config(path: Path, values: dict[str, Any], kind: type[T]) -> T:
@@ -175,7 +190,7 @@ def _said(message: str, kind: Any, value: Any) -> str:
     field = f"{'.'.join(name for name in names if not name.isdigit())}: " if names else ""
     if get_origin(kind) is Annotated and isinstance(value, str | dict):
         verb = "has one that is not" if isinstance(value, dict) else "is not"
-        return f"{field}{value!r} {verb} {get_args(kind)[1].description}"
+        return f"{field}{_LOGIN.sub('…@', repr(value))} {verb} {get_args(kind)[1].description}"
     choices = get_args(kind) if get_origin(kind) is Literal else ()
     if choices:
         return f"{field}{found[0].lower()}{found[1:]}: it is one of {', '.join(map(str, choices))}"

@@ -7,6 +7,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from groundwork.core.errors import BadInput
 from groundwork.objects import profiles
@@ -139,3 +140,35 @@ def test_a_file_that_is_no_profile_is_named(home: Path) -> None:
     (home / "credentials").write_text("aws_access_key_id = KEY\n")
     with pytest.raises(BadInput, match=r"\.aws/credentials"):
         open_s3(ObjectStoreConfig(s3_bucket="b"))
+
+
+@pytest.mark.parametrize(
+    ("settings", "environment", "named"),
+    [
+        ({"s3_bucket": "b "}, {}, "object_store.s3_bucket"),
+        ({"s3_bucket": "KEY:hidden@b"}, {}, "object_store.s3_bucket"),
+        ({"s3_region": "eu-west-1 "}, {}, "object_store.s3_region"),
+        ({"s3_endpoint": "http://localhost:99999"}, {}, "object_store.s3_endpoint"),
+        ({}, {"AWS_REGION": "eu-west-1\r"}, "AWS_REGION"),
+        ({}, {"AWS_PROFILE": "night"}, "the region of the AWS profile"),
+        ({}, {"AWS_ACCESS_KEY_ID": "KEY", "AWS_SECRET_ACCESS_KEY": ""}, "AWS_SECRET_ACCESS_KEY"),
+    ],
+)
+def test_what_the_client_cannot_use_is_named(
+    home: Path, settings: dict[str, str], environment: dict[str, str], named: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It gave a page of its own defects. A line of a profile that is indented belongs to the one above it."""
+    (home / "config").write_text(CONFIG.replace("eu-central-1", "eu-central-1\n  aws_secret_access_key = hidden"))
+    for name, value in environment.items():
+        monkeypatch.setenv(name, value)
+    with pytest.raises(BadInput) as refused:
+        open_s3(replace(ObjectStoreConfig(s3_bucket="b"), **settings))
+    assert refused.value.field == named and "hidden" not in str(refused.value)
+
+
+async def test_profiles_as_windows_saves_them(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The byte order mark hid their first section."""
+    (home / "credentials").write_text(CREDENTIALS, encoding="utf-8-sig", newline="\r\n")
+    with bucket(monkeypatch, {}) as (store, told):
+        await store.list("a/")
+    assert told == ["KEY-DEFAULT/eu-west-1"]

@@ -56,6 +56,7 @@ def _toml(tmp_path: Path, **changes: str) -> Path:
         ({"timing": "{ beat_ms = 2000 }"}, "timing.beat_ms: 2000 is not from 10 to a third"),
         ({"policy": "{ breaker_fraction = 2.0 }"}, "policy: Expected `float` <= 1"),
         ({"data_dir": ""}, "missing required field `data_dir`"),
+        ({"data_dir": '"~/metasrv"'}, "data_dir: '~/metasrv' is not the path of a folder, written out"),
         ({"colour": '"red"'}, "unknown field `colour`"),
         ({"listen": '"127.0.0.1'}, "not valid TOML"),
     ],
@@ -66,6 +67,28 @@ def test_bad_configuration_names_the_field(tmp_path: Path, changes: dict[str, st
         load(_toml(tmp_path, **changes))
     assert says in str(refused.value)
     assert "\n" not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    ("section", "text", "field"),
+    [
+        ("etcd", '{ endpoints = ["127.0.0.1:1"], key = "-----BEGIN PRIVATE KEY-----\\nSECRET" }', "etcd.key"),
+        ("veto", '{ url = "http://127.0.0.1:1", secret_file = "whsec_SECRET" }', "veto.secret_file"),
+        ("etcd", '{ endpoints = ["https://root:SECRET@127.0.0.1:1"] }', "etcd.endpoints"),
+    ],
+)
+def test_a_secret_in_the_wrong_place_is_not_printed(tmp_path: Path, section: str, text: str, field: str) -> None:
+    """The error quoted it, and systemd keeps errors in its journal."""
+    with pytest.raises(BadInput, match=f"{field}: ") as refused:
+        load(_toml(tmp_path, **{section: text}))
+    assert "SECRET" not in str(refused.value)
+
+
+def test_a_file_as_windows_saves_it_is_taken(tmp_path: Path) -> None:
+    """With a byte order mark, which nobody sees, it had an invalid statement in its first column."""
+    plain = load(file := _toml(tmp_path))
+    file.write_text(file.read_text(), encoding="utf-8-sig", newline="\r\n")
+    assert load(file) == plain
 
 
 def test_a_good_configuration_is_taken(tmp_path: Path) -> None:

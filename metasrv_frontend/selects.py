@@ -25,8 +25,8 @@ from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_
 from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
 from metasrv_frontend.core.sql.catalogs import without_catalogs
+from metasrv_frontend.core.sql.column_names import with_unique_names
 from metasrv_frontend.core.sql.errors import Unchecked
-from metasrv_frontend.core.sql.meanings import with_unique_names
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
 from metasrv_frontend.core.sql.whole_times import times_of, with_days, with_whole_times

@@ -66,7 +66,7 @@ def _checked(fragment: bytes, rows: pa.Schema) -> _Checked:
     """All regions of a table get the same, and questions come back. Raises BadInput for one that is not known here."""
     try:
         plan = Serde.deserialize_bytes(fragment)
-        told = json.loads(plan.to_json())
+        told = json.loads(plan.to_json(), parse_float=str)  # the engine reads floats back exactly only in quotes
         counts, decides, zone = check_fragment(told), decisive(told), take_zone(told)
         config = SessionConfig().with_target_partitions(1)
         if zone:

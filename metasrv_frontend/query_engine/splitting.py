@@ -73,7 +73,8 @@ def _split(session: SessionContext, plan: LogicalPlan, query: Query, here: Sessi
         *above, name = names
         return known.get((above[-1] if above else query.session.database, name))
 
-    rest, cuts = cut(json.loads(Producer.to_substrait_plan(plan, session).to_json()), resolve)
+    # Floats stay text: the engine reads a number of JSON up to one bit off, and the same digits in quotes exactly.
+    rest, cuts = cut(json.loads(Producer.to_substrait_plan(plan, session).to_json(), parse_float=str), resolve)
     parts = tuple(_part(one, by_id[one.table_id], here, query.session.zone, explains) for one in cuts)
     register(here, parts, [[] for _ in parts])
     for number, one in enumerate(cuts):
@@ -82,7 +83,9 @@ def _split(session: SessionContext, plan: LogicalPlan, query: Query, here: Sessi
         return Split(why=f"a part of it has more than {FRAGMENT_BYTES_MAX} bytes")
     apart = len(cuts) == 1 and not cuts[0].merge and "read" in rest["relations"][0]["root"]["input"]
     found = Split(encoded(rest), parts, apart=apart)
-    types, whole = frame_of(here, found.rest).schema(), session.create_dataframe_from_logical_plan(plan).schema()
+    frame = frame_of(here, found.rest)
+    frame.execution_plan()  # it reads back some joins that it cannot run
+    types, whole = frame.schema(), session.create_dataframe_from_logical_plan(plan).schema()
     return found if types.equals(whole) else Split(why=f"the parts would come to {types}, not {whole}")
 
 

@@ -33,7 +33,8 @@ from metasrv_frontend.core.refusals import Refusals
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql import text as sql
 from metasrv_frontend.core.sql.aligned import Aligned
-from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
+from metasrv_frontend.core.sql.column_names import with_unique_names
+from metasrv_frontend.core.sql.meanings import with_usual_meanings
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.statements import CopyForm
 from metasrv_frontend.core.sql.whole_times import with_whole_times

@@ -12,6 +12,7 @@ from itertools import pairwise, takewhile
 from sqlglot import Token, TokenType, exp
 
 from groundwork.core.table import Column, Table
+from metasrv_frontend.core.sql.column_names import with_sort_keys_apart
 from metasrv_frontend.core.sql.correlated import with_safe_subqueries
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.misread import check_conditions
@@ -87,6 +88,7 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
     check_conditions(sql)
     sql = with_safe_subqueries(sql, readable or Readable(tables))
     sql = with_subqueries_apart(sql)
+    sql = with_sort_keys_apart(sql)
     if _ODD_SPAN.search(sql):
         sql = changed(sql, _plain_spans(statements(sql)[0].words))
     if _DISTINCT_FROM.search(sql):
@@ -107,29 +109,6 @@ def with_usual_meanings(sql: str, tables: Collection[Table], readable: Readable 
     if "~" in sql or "regexp_like" in sql.lower():
         sql = changed(sql, _kept_patterns(statements(sql)[0].words))
     return _with_times_of_days(sql, columns)
-
-
-def with_unique_names(sql: str) -> str:
-    """The same query, in which a column of a result has a name of its own where it had that of one before it."""
-    changes, tree = [], tree_of(sql)
-    for select in tree.find_all(exp.Select) if tree else ():
-        seen = set()
-        for number, column in enumerate(select.expressions, 1):
-            if column.alias or column.is_star:
-                continue
-            if (name := _engine_name(column)) in seen:
-                end = column.meta["end of column"]
-                changes.append((end, end, f" AS {quoted(f'{column.output_name or name}:{number}')} "))
-            seen.add(name)
-    return changed(sql, changes)
-
-
-def _engine_name(column: exp.Expr) -> str:
-    """Casts and brackets are no part of it. Nor are the quotes of a number, or which word it has for `coalesce`."""
-    whole = exp.Tuple(expressions=[column.copy()])
-    for part in list(whole.find_all(exp.Cast, exp.Paren, exp.AtTimeZone)):
-        part.replace(part.this)
-    return re.sub(r"\b(?:ifnull|nvl)\(", "coalesce(", re.sub("[\"']", "", whole.sql()[1:-1]).lower())
 
 
 def _plain_spans(words: Sequence[Token]) -> Iterator[Change]:

@@ -9,8 +9,9 @@ from metasrv_frontend.core.postgres.parameters import bound, literal
 from metasrv_frontend.core.postgres.rows import TEXT
 from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
+from metasrv_frontend.core.sql.column_names import with_unique_names
 from metasrv_frontend.core.sql.errors import Unsupported
-from metasrv_frontend.core.sql.meanings import with_unique_names, with_usual_meanings
+from metasrv_frontend.core.sql.meanings import with_usual_meanings
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.query_engine.engine import QueryEngine
@@ -151,6 +152,29 @@ def test_what_would_be_answered_wrongly_is_refused(sql: str) -> None:
 def test_what_the_engine_refuses_says_what_to_write(sql: str, advice: str) -> None:
     with pytest.raises(QueryFailed, match=advice):
         first_row(sql)
+
+
+GROUPS = "FROM (VALUES ('a', 9, 9.9), ('b', 100, 9.1), ('c', 10, 9.5)) AS t (k, n, v) GROUP BY k"
+
+
+@pytest.mark.parametrize(
+    ("columns", "keys", "order"),
+    [
+        ("sum(n)::text", "sum(n)", "acb"), ("sum(t.n)::text", "-sum(n)", "bca"), ("avg(v)::int", "avg(v)", "bca"),
+        ("avg(v)::int + 1", "avg(v) + 1", "bca"), ("avg(v) + 1", "avg(v)::int + 1, k", "abc"),
+        ("avg(v)::int, avg(v)", "avg(v)", "bca"), ("sum(n)::text", "CAST(sum(n) AS TEXT)", "cba"),
+    ],
+)  # fmt: skip
+def test_a_cast_in_a_column_does_not_change_the_order(columns: str, keys: str, order: str) -> None:
+    """Both had one name, so the rows were sorted by the column, and a LIMIT kept the wrong ones."""
+    found = ask(with_usual_meanings(f"SELECT k, {columns} {GROUPS} ORDER BY {keys}", []))
+    assert "".join(map(str, found["k"])) == order
+
+
+def test_a_column_that_is_its_own_key_keeps_its_name() -> None:
+    """A dashboard may know it by that."""
+    sql = f"SELECT k::text, 1, sum(n)::text, count(*) {GROUPS} ORDER BY sum(n)::text, count(*) + 1, k"
+    assert with_usual_meanings(sql, []) == sql
 
 
 def test_columns_of_one_name_get_names_of_their_own() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from metasrv_frontend.core.sql.meanings import with_unique_names
+from metasrv_frontend.core.sql.column_names import with_unique_names
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from tests.core.frontend.test_query_engine import ask, query
 

@@ -175,3 +175,25 @@ async def test_the_largest_limit_beside_an_offset(tmp_path: Path) -> None:
     async with cluster(tmp_path) as c:
         await c.world.sql(f"{TABLE}; INSERT INTO t (ts, n) VALUES (1, 7), (2, 7)")
         assert await c.world.rows(f"SELECT n FROM t LIMIT {2**63 - 1} OFFSET 1") == [[7]]
+
+
+@pytest.mark.parametrize("zone", ["", NEW_YORK], ids=["UTC", "New York"])
+async def test_p1_a_float_keeps_its_last_bit(tmp_path: Path, zone: str) -> None:
+    """P1: some became their neighbour on the way to the regions, and a DELETE took the row of that one."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, v DOUBLE)")
+        values = [37.199999999999996, 37.2, 0.9943110573344579, 7.07e-26]
+        await c.world.sql(f"INSERT INTO t VALUES {', '.join(map(str, enumerate(values)))}")
+        for value in values:
+            assert await c.world.rows(f"{zone}SELECT v, {value} FROM t WHERE v = {value}") == [[value, value]]
+        await c.world.sql(f"{zone}DELETE FROM t WHERE v = {values[0]}")
+        assert await c.world.rows("SELECT v FROM t ORDER BY ts") == [[value] for value in values[1:]]
+
+
+async def test_an_outer_join_may_compare_two_columns_of_one_side(tmp_path: Path) -> None:
+    """Read back from its travelling form, that was a key to join by, and the error named a table `cut_0`."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, n INT, m INT)")
+        await c.world.sql("INSERT INTO t VALUES (1, 1, 1), (2, 2, 3)")
+        asked = "SELECT a.n, b.n FROM t a LEFT JOIN t b ON a.ts = b.ts AND a.n = a.m ORDER BY 1"
+        assert await c.world.rows(asked) == [[1, 1], [2, None]]

@@ -1,0 +1,78 @@
+"""The engine knows a column of a result by a name that leaves out its casts. So different ones may have one name."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+
+from sqlglot import exp
+
+from metasrv_frontend.core.sql.quoting import quoted
+from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
+
+_CAST = re.compile(r"::|cast\b", re.IGNORECASE)
+# Most queries are sorted by names and numbers alone, and need not be parsed.
+_SORTED_BY_EXPRESSION = re.compile(r'\border\b(?!(?>(?!case\b)[\w\s,."]){0,500}+(?:$|[;)]))', re.IGNORECASE)
+_PLAIN = re.compile(r"[\w.*]*")  # the name of a column, a number or a star
+
+
+def with_unique_names(sql: str) -> str:
+    """The same query, in which a column of a result has a name of its own where it had that of one before it."""
+    changes, tree = [], tree_of(sql)
+    for select in tree.find_all(exp.Select) if tree else ():
+        seen = set()
+        for number, column in enumerate(select.expressions, 1):
+            if column.alias or column.is_star:
+                continue
+            if (name := _engine_name(column)) in seen:
+                changes.append(_named(column, f"{column.output_name or name}:{number}"))
+            seen.add(name)
+    return changed(sql, changes)
+
+
+def with_sort_keys_apart(sql: str) -> str:
+    """The same query, in which ORDER BY takes no column of the result for a key that differs from it by a cast.
+
+    `SELECT avg(v)::int ... ORDER BY avg(v)` was sorted by the whole numbers.
+    """
+    if not (_CAST.search(sql) and _SORTED_BY_EXPRESSION.search(sql) and (tree := tree_of(sql))):
+        return sql
+    return changed(sql, [change for select in tree.find_all(exp.Select) for change in _like_keys(select)])
+
+
+def _like_keys(select: exp.Select) -> Iterator[Change]:
+    """Names of their own for the columns that have the name of something else in ORDER BY."""
+    order, distinct = select.args.get("order"), select.args.get("distinct")
+    if not order or (distinct and not distinct.args.get("on")):  # then each key has to be a column of the result
+        return
+    computed = {
+        number: (column, _unqualified(column))
+        for number, column in enumerate(select.expressions, 1)
+        if not column.alias and not _PLAIN.fullmatch(_engine_name(column))
+    }
+    times = Counter(name for _, name in computed.values())
+    meant = {column.unnest() for column, name in computed.values() if times[name] == 1}
+    others = order.copy()
+    for part in [part for part in others.walk(prune=meant.__contains__) if part in meant]:
+        part.replace(exp.Null())
+    keys, casts = _unqualified(others), others.find(exp.Cast)
+    for number, (column, name) in computed.items():
+        if name in keys and (casts or column.find(exp.Cast)):
+            yield _named(column, f"{_engine_name(column)}:{number}")
+
+
+def _named(column: exp.Expr, name: str) -> Change:
+    end = column.meta["end of column"]
+    return end, end, f" AS {quoted(name)} "
+
+
+def _unqualified(part: exp.Expr) -> str:
+    """Its name without those of tables."""
+    return re.sub(r"\b[^\W\d]\w*+\.", "", _engine_name(part))
+
+
+def _engine_name(column: exp.Expr) -> str:
+    """Casts and brackets are no part of it. Nor are the quotes of a number, or which word it has for `coalesce`."""
+    whole = exp.Tuple(expressions=[column.copy()])
+    for part in list(whole.find_all(exp.Cast, exp.Paren, exp.AtTimeZone)):
+        part.replace(part.this)
+    return re.sub(r"\b(?:ifnull|nvl)\(", "coalesce(", re.sub("[\"']", "", whole.sql()[1:-1]).lower())

@@ -28,6 +28,7 @@ from groundwork.runtime.outcomes import outcome_of
 
 log = structlog.get_logger()
 CONSIDER_REST = 20
+CONSIDER_MS_MAX = 250.0  # a longer look at what is due counts as this: the process may have been stopped during it
 REGIONS_A_MS = 20  # between two looks at what is due, there is at least 1 ms for so many regions
 REST_TICKS = 2.5  # between two looks at what is due, while nobody uses this datanode
 LOOKS = 2  # within the time between two probes, whether somebody needs the next one
@@ -117,7 +118,7 @@ class Upkeep:
             took_ms = await self.consider()
             self._looked_ms = self._context.clock.now_ms()
             # With very many regions, looking at all of them must not become the main work.
-            wait_ms = max(self._context.config.tick_ms, CONSIDER_REST * took_ms)
+            wait_ms = max(self._context.config.tick_ms, CONSIDER_REST * min(took_ms, CONSIDER_MS_MAX))
 
     def nudge(self) -> None:
         """Do not wait for the next tick, unless the last look was a moment ago and there are many regions."""

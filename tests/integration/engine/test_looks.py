@@ -1,22 +1,26 @@
 """A datanode looks at its regions in slices to find what is due. Its other work goes on between them."""
 
 import asyncio
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from datanode_agent.engine.config import EngineConfig
 from datanode_agent.engine.loads import SLICE_REGIONS
+from datanode_agent.engine.region import Region
 from groundwork.core.orders import OrderKind
 from tests.integration.engine.cluster import QUIET, Node, R, order
+from tests.sim.clock import SimLoop
 from tests.sim.objects import Bucket
 
 EAGER = replace(QUIET, flush_age_ms=1_000)
 AGED_S = 2
 
 
-async def _with_regions(bucket: Bucket, count: int) -> Node:
+async def _with_regions(bucket: Bucket, count: int, config: EngineConfig = EAGER) -> Node:
     """The first and the last of them have a row that is old enough for a flush."""
-    node = await Node(bucket, "dn-1", 1, EAGER).start()
+    node = await Node(bucket, "dn-1", 1, config).start()
     node.tell(*(order(OrderKind.OPEN, 1, R + number) for number in range(count)), regions=count)
     await node.until(lambda: node.engine.serving() == count)
     for region in (R, R + count - 1):
@@ -34,6 +38,27 @@ async def test_p4_a_write_does_not_wait_for_a_look_at_all_regions(bucket: Bucket
     assert not looking.done()
     assert await looking == 0, "its pauses count as work, and would put off the next look"
     await node.until(lambda: node.info(R).sst_files == node.info(R + count - 1).sst_files == 1)
+    await node.kill()
+
+
+async def test_p3_a_stall_during_a_look_does_not_put_off_the_next_ones(bucket: Bucket) -> None:
+    """P3: it counted as work, and earned a rest of twenty times as long or more. Nothing was flushed for hours."""
+    node = await _with_regions(bucket, 1, EngineConfig(flush_age_ms=60_000))
+    loop, regions, stalled = asyncio.get_running_loop(), node.engine._upkeep._regions, asyncio.Event()
+    assert isinstance(loop, SimLoop)
+
+    class Stalls(dict[int, Region]):
+        def values(self) -> Any:
+            node.engine._upkeep._regions = regions
+            loop.work(600)  # as SIGSTOP would
+            stalled.set()
+            return ()
+
+    node.engine._upkeep._regions = Stalls()
+    await stalled.wait()
+    assert node.info(R).sst_files == 0
+    await asyncio.sleep(30)
+    assert node.info(R).sst_files == 1
     await node.kill()
 
 

@@ -19,6 +19,7 @@ from metasrv_backup.traffic import together
 THIN_MS = 600_000  # to look what may go takes a look at every backup
 OTHERS_MAX = 3  # a nightly backup comes in between once
 REST_MS = 1_000  # after a backup, also where a region has moved since
+AGAIN_MS = 10_000  # after a backup that failed, at least, unless they are to come more often
 LOG_MS, NOTE_MS = 1_000, 5_000  # between two looks at the log; between two words about it, to metasrv and beside it
 LAST_MS, LAST_LOOK_MS = 8_000, 100  # it goes on when it is told to end: a frontend that stops writes for five seconds
 GIVES_WAY_MS_MAX = 600_000  # to one attempt of `backup create`: nothing tells whether that process still runs
@@ -69,6 +70,7 @@ class Following:
 
     async def _backups(self, rule: Rule, every_ms: float) -> None:
         first, lacking, thin_ms, before_ms = True, False, self._clock.now_ms(), 0.0
+        saved = Placement.of(self._cluster)  # as the last good backup knows it
         while True:
             began_ms, known = self._clock.now_ms(), Placement.of(self._cluster)
             taking, self._waited_ms, took_ms = self._begin(first or lacking), 0.0, 0.0
@@ -76,14 +78,16 @@ class Following:
                 record = await taking.run(turn=None if lacking else self._give_way)
                 self._archive.go_on_from(record, known)
                 self._tell(record)
-                first = lacking = False
+                first, lacking, saved = False, False, known
                 took_ms = self._clock.now_ms() - began_ms - self._waited_ms
+                least_ms = max(REST_MS, min(took_ms, before_ms))  # one alone may have waited for a store
             except MetasrvError as error:
                 if first and taking.in_its_place and isinstance(error, StoreUnavailable):
                     await self._thin(rule)  # else each start would end at the same full disk
                 if first or isinstance(error, BadInput):
                     raise
                 self._told(f"this backup failed, and the next one comes: {error}")
+                least_ms = AGAIN_MS
             began_ms += self._waited_ms
             # Where rounds take long, it rests as long as they take: a nightly backup that is not waited for needs that.
             # One that failed does not count, since it may have waited for a store, and rows wait for the next one.
@@ -92,7 +96,7 @@ class Following:
                 await self._thin(rule)
                 thin_ms = began_ms + THIN_MS
                 lacking = lacking or await self._lacks_copies()
-            await self._rest(began_ms, until_ms, known)
+            await self._rest(least_ms, until_ms, saved)
 
     async def _give_way(self, number: int) -> None:
         """Let `backup create` finish that backup first. Else it would begin again, and in the end without checksums.
@@ -141,13 +145,12 @@ class Following:
             if self._others == OTHERS_MAX:
                 self._told(f"somebody else follows in {self._shelf.name}, too: one is enough, and each costs as much")
 
-    async def _rest(self, began_ms: float, until_ms: float, known: Placement) -> None:
+    async def _rest(self, least_ms: float, until_ms: float, known: Placement) -> None:
         """Until then, or until the last backup does not know where the log of a region is, or which columns it has.
 
-        So a new or altered table loses no more than others. Where that goes on for long, half of the time is rest.
+        So a new or altered table loses no more than others. It does not end the rest before `least_ms`.
         """
-        now_ms = self._clock.now_ms()
-        await self._clock.sleep(max(0.0, min(until_ms - now_ms, max(REST_MS, now_ms - began_ms))))
+        await self._clock.sleep(max(0.0, min(until_ms - self._clock.now_ms(), least_ms)))
         while (left_ms := until_ms - self._clock.now_ms()) > 0 and known.includes(Placement.of(self._cluster)):
             await self._cluster.changed(min(left_ms, LOG_MS))  # a new column wakes nobody
 

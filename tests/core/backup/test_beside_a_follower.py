@@ -70,6 +70,37 @@ def test_a_follower_does_not_rest_after_it_has_waited_in_vain() -> None:
     run_sim(main())
 
 
+@pytest.mark.parametrize("full_s", [280, 330], ids=["the backup waits", "the backup fails"])
+def test_a_new_column_is_saved_soon_after_a_full_disk(full_s: int) -> None:
+    """The follower rested as long as it had waited. After a failure it took the column for saved."""
+
+    async def main() -> None:
+        world, told, is_full = World(1), list[Record | str](), False
+        await _written(world)
+
+        async def full(operation: str, key: str, when: str) -> None:
+            if (operation, when) == ("create", "before") and key.startswith(RECORDS) and is_full:
+                raise StoreUnavailable("no space left on device")
+
+        def widen() -> None:
+            world.widen()
+            world.stale = dict(world.tables)
+
+        work = _follow(world, told, full, every_ms=HOUR_MS)
+        await asyncio.sleep(100)
+        is_full = True
+        widen()
+        await asyncio.sleep(full_s)
+        is_full = False
+        if waits := full_s < PATIENCE_MS / 1000:
+            widen()  # the backup that waits knows only the first one
+        await asyncio.sleep(30)
+        work.cancel()
+        assert sum(isinstance(one, Record) for one in told) == (3 if waits else 2)
+
+    run_sim(main())
+
+
 def test_a_backup_says_why_it_begins_again() -> None:
     """And from when on it does without checksums."""
 

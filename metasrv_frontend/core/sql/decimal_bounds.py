@@ -4,11 +4,13 @@ The engine reads a number with a point as a float, and beside a decimal it makes
 8.199999999999999. So the number is said as a decimal, where what it is compared with is one. Whether it is, the engine
 works out while it plans: what is left is a plain comparison.
 
+Beside a decimal it rounds a float column, too. So a number that is cast to a decimal becomes a float there.
+
 It also leaves out the cast of a decimal that is compared, though that drops digits. With a zero added it keeps it.
 """
 
 import re
-from collections.abc import Iterable, Set
+from collections.abc import Collection, Sequence, Set
 from decimal import Decimal
 from functools import partial
 from itertools import compress
@@ -16,16 +18,24 @@ from itertools import compress
 from sqlglot import exp
 
 from groundwork.core.table import DECIMAL_DIGITS_MAX, Table, decimal_digits
-from metasrv_frontend.core.sql.rewrites import changed, comparisons, tree_of, with_comparisons
+from metasrv_frontend.core.sql.rewrites import Change, changed, comparisons, tree_of, with_comparisons
 
 _MAY_BE_FLOAT = re.compile(r"\d[.eE]|\.\d|\d{20}")
 _DOUBLE_DIGITS_MAX = 18  # behind the point. With more, the column may have no room before it
+_MAY_BE_DECIMAL = re.compile(r"\b(?:numeric|decimal)\b", re.IGNORECASE)
+_HUGE = re.compile(
+    r"'-?\d{24}"
+)  # beside a decimal the engine makes a DECIMAL(38, 15) of a float, and this does not fit
+_ALL_DIGITS: tuple[list[str], ...] = ([], ["38", "18"])  # a bare NUMERIC, and the most that spellings.py makes of one
 _MAY_CAST = re.compile(r"::|cast", re.IGNORECASE)
 _NUMBER = re.compile(r"(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d\d?)?")
 
 
-def with_exact_numbers(sql: str, tables: Iterable[Table]) -> str:
-    """The same query over these tables. It stays as it is where they have no decimals. Raises Unsupported."""
+def with_exact_numbers(sql: str, tables: Collection[Table]) -> str:
+    """The same query over these tables. It stays as it is where there are no decimals. Raises Unsupported."""
+    if _MAY_BE_DECIMAL.search(sql):
+        floats = {one.name.lower() for table in tables for one in table.schema.columns if "float" in one.type}
+        sql = with_comparisons(sql, partial(_as_floats, sql, floats)) if floats else sql
     names = {one.name.lower() for table in tables for one in table.schema.columns if decimal_digits(one.type)}
     if names and _MAY_CAST.search(sql) and (tree := tree_of(sql)):
         sides = (side for compared in comparisons(tree) for side in compared.iter_expressions())
@@ -42,26 +52,54 @@ def _is_cut(side: exp.Expr, names: Set[str]) -> bool:
     return is_cast and any(column.name.lower() in names for column in side.find_all(exp.Column))
 
 
-def _exact(sql: str, names: Set[str], compared: exp.Expr) -> tuple[int, int, str] | None:
-    """From where to where a comparison is, and what stands there instead; None where it stays."""
+def _naming(compared: exp.Expr, names: Set[str]) -> exp.Expr | None:
+    """The first side that has one of these columns; None where the comparison cannot be written anew."""
     sides = list(compared.iter_expressions())
-    value = next((side for side in sides if any(c.name.lower() in names for c in side.find_all(exp.Column))), None)
-    if value is None or compared.find(exp.Query) or not all("place" in side.meta for side in sides):
+    if compared.find(exp.Query) or not all("place" in side.meta for side in sides):
+        return None
+    return next((side for side in sides if any(c.name.lower() in names for c in side.find_all(exp.Column))), None)
+
+
+def _by_type(sql: str, value: exp.Expr, kind: str, then: Sequence[Change], otherwise: Sequence[Change] = ()) -> Change:
+    """The comparison of this value, with the changes of `then` where its type begins with `kind`."""
+    assert value.parent is not None
+    places = [side.meta["place"] for side in value.parent.iter_expressions()]
+    start, stop = min(places)[0], value.parent.meta.get("stop", max(places)[1])
+    first, second = (
+        changed(sql[start:stop], [(a - start, b - start, put) for a, b, put in changes])
+        for changes in (then, otherwise)
+    )
+    found = f"arrow_typeof(cast_to_type(NULL, {sql[slice(*value.meta['place'])]}))"
+    return start, stop, f"CASE WHEN starts_with({found}, '{kind}') THEN {first} ELSE {second} END"
+
+
+def _as_floats(sql: str, floats: Set[str], compared: exp.Expr) -> Change | None:
+    """What stands in the place of a comparison of a float with casts to a decimal; None where it stays."""
+    if (value := _naming(compared, floats)) is None:
+        return None
+    changes = []
+    for side in compared.iter_expressions():
+        if side is not value and isinstance(cast := side.unnest(), exp.Cast) and cast.to.is_type("decimal"):
+            # Only by way of its text does a decimal become the nearest float.
+            given, (begin, end) = cast.this.unnest(), side.meta["place"]
+            is_bare = [one.name for one in cast.to.expressions] in _ALL_DIGITS
+            text = given.sql() if is_bare and given.is_string else f"CAST({sql[begin:end]} AS STRING)"
+            changes.append((begin, end, f" CAST({text} AS DOUBLE) "))
+    return _by_type(sql, value, "Float", changes) if changes else None
+
+
+def _exact(sql: str, names: Set[str], compared: exp.Expr) -> Change | None:
+    """What stands in the place of a comparison of a decimal with numbers; None where it stays."""
+    sides = list(compared.iter_expressions())
+    if (value := _naming(compared, names)) is None:
         return None
     if isinstance(value, exp.Tuple):
         return _exact_rows(sql, names, value, [side for side in sides if isinstance(side, exp.Tuple)])
-    numbers = sorted((*side.meta["place"], said) for side in sides if (said := _as_decimal(side)))
-    if not numbers:
-        return None
-    start = min(side.meta["place"][0] for side in sides)
-    stop = compared.meta.get("stop", max(side.meta["place"][1] for side in sides))
-    parts, at = [], start
-    for begin, end, said in numbers:
-        parts += [sql[at:begin], said]
-        at = end
-    kind = f"arrow_typeof(cast_to_type(NULL, {sql[slice(*value.meta['place'])]}))"
-    exact = "".join([*parts, sql[at:stop]])
-    return start, stop, f"CASE WHEN starts_with({kind}, 'Decimal') THEN {exact} ELSE {sql[start:stop]} END"
+    numbers = [(*side.meta["place"], said) for side in sides if (said := _as_decimal(side))]
+    if any(_HUGE.search(said) for *_, said in numbers):  # the engine also plans the branch that it does not take
+        begin, end = value.meta["place"]
+        return _by_type(sql, value, "Decimal", numbers, [(begin, end, f" CAST({sql[begin:end]} AS DOUBLE) ")])
+    return _by_type(sql, value, "Decimal", numbers) if numbers else None
 
 
 def _exact_rows(sql: str, names: Set[str], value: exp.Tuple, rows: list[exp.Tuple]) -> tuple[int, int, str] | None:

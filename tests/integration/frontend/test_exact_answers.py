@@ -197,3 +197,27 @@ async def test_an_outer_join_may_compare_two_columns_of_one_side(tmp_path: Path)
         await c.world.sql("INSERT INTO t VALUES (1, 1, 1), (2, 2, 3)")
         asked = "SELECT a.n, b.n FROM t a LEFT JOIN t b ON a.ts = b.ts AND a.n = a.m ORDER BY 1"
         assert await c.world.rows(asked) == [[1, 1], [2, None]]
+
+
+async def test_p1_a_float_is_not_rounded_beside_a_numeric(tmp_path: Path) -> None:
+    """P1: SQLAlchemy casts each `Decimal` so. The column became a decimal, and a DELETE took the neighbour, too."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, v DOUBLE)")
+        await c.world.sql("INSERT INTO t VALUES (1, 0.3), (2, 0.30000000000000004), (3, 1.2345678901234567e-20)")
+        for condition, found in {
+            "v > 0::numeric": [1, 2, 3], "0.3::numeric < v": [2], "v IN (0.3::numeric, 7::numeric)": [1],
+            "v = 1.2345678901234567e-20::numeric": [3], "v NOT BETWEEN 0::numeric AND 0.3::numeric": [2],
+            "v = 0.34::decimal(2, 1)": [1], "round(v::numeric, 1) = 0.3::numeric": [1, 2],
+        }.items():  # fmt: skip
+            rows = await c.world.rows(f"SELECT ts FROM t WHERE {condition} ORDER BY 1")
+            assert rows == [[ts] for ts in found], condition
+        await c.world.sql("DELETE FROM t WHERE v = CAST(0.3 AS NUMERIC)")
+        assert await c.world.rows("SELECT ts FROM t ORDER BY 1") == [[2], [3]]
+
+
+async def test_a_decimal_of_many_digits_can_be_asked_for(tmp_path: Path) -> None:
+    """From 24 digits on the query failed, in a branch that it did not take."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, n DECIMAL(38, 0))")
+        await c.world.sql(f"INSERT INTO t VALUES (1, {10**23}), (2, {10**23 + 1})")
+        assert await c.world.rows(f"SELECT ts FROM t WHERE n = {10**23 + 1}") == [[2]]

@@ -10,7 +10,8 @@ import structlog
 from datanode_agent.engine.context import Context
 from datanode_agent.engine.manifests import MANIFESTS_KEPT_MIN, Manifests
 from groundwork.core.errors import AlreadyExists, Damaged, StoreUnavailable
-from groundwork.core.manifest import DROPS_FOLDER, drop_marker_key, region_of_drop, sst_folder, ssts_below
+from groundwork.core.ids import region_text
+from groundwork.core.manifest import DROPS_FOLDER, drop_marker_key, region_folder, region_of_drop, ssts_below
 from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.retry import while_unavailable
 
@@ -102,7 +103,10 @@ class Dropped:
         if newest is None or not newest.tombstone:
             log.error("drop_without_tombstone", region_id=region_id, means="nothing of it is deleted")
             return
-        ssts = ssts_below(await self._context.store.list(sst_folder(region_id)), newest.epoch)
+        # With the manifests, which tell a wrong listing from a region without files.
+        if not (keys := await self._context.store.list(region_folder(region_id))):
+            raise StoreUnavailable(f"the store lists nothing of region {region_text(region_id)}, and has its tombstone")
+        ssts = ssts_below(keys, newest.epoch)
         if ssts:
             await self._context.store.delete(ssts)
         manifests = await self._manifests.clean(region_id, newest.version, MANIFESTS_KEPT_MIN)

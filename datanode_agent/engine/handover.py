@@ -192,7 +192,9 @@ class Handover:
         for _ in range(CLAIM_ATTEMPTS_MAX):
             current = await self._to_drop(order, table)
             # Who wrote the tombstone may have died before it said where the lanes end. They would keep the rows.
-            stays = current.stays if current and not current.tombstone else _whole(order.over, order)
+            # So may who wrote a flush, whose manifest names those lanes no more.
+            stays = current.stays if current and not current.tombstone else ()
+            stays += _whole(set(order.over) - {stay.lane for stay in stays}, order)
             ends = [(stay, await self._end_of(stay, order)) for stay in stays]
             ended = tuple(replace(stay, end=end, covered=end) for stay, end in ends if end > stay.covered)
             if current is not None and current.tombstone:

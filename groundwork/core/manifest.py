@@ -119,8 +119,12 @@ class Claim(msgspec.Struct, frozen=True):
 
 
 @lru_cache(FOLDERS_KEPT)
+def region_folder(region: int) -> str:
+    return f"regions/{table_of(region)}/{partition_of(region):06d}/"
+
+
 def manifest_folder(region: int) -> str:
-    return f"regions/{table_of(region)}/{partition_of(region):06d}/manifest/"
+    return f"{region_folder(region)}manifest/"
 
 
 def manifest_key(region: int, version: int) -> str:
@@ -141,7 +145,7 @@ def manifests_among(keys: Iterable[str]) -> list[str]:
 
 
 def sst_folder(region: int) -> str:
-    return f"regions/{table_of(region)}/{partition_of(region):06d}/sst/"
+    return f"{region_folder(region)}sst/"
 
 
 def sst_key(region: int, epoch: int, uid: str, columns: int = 0) -> str:

@@ -7,12 +7,19 @@ import pytest
 
 from datanode_agent.engine.dropped import LOOK_GRACES, ORPHAN_GRACES
 from groundwork.core.ids import region_id
-from groundwork.core.manifest import DROPS_FOLDER, decode_manifest, drop_marker_key, manifest_folder, manifest_key
+from groundwork.core.manifest import (
+    DROPS_FOLDER,
+    decode_manifest,
+    drop_marker_key,
+    manifest_key,
+    region_folder,
+    sst_folder,
+)
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import Closed, Covered, RegionFailed
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import QUIET, TABLE, Node, R, order, simulate
-from tests.sim.objects import Bucket
+from tests.sim.objects import Bucket, Gate
 
 GRACE = msgspec.structs.replace(QUIET, delete_grace_ms=2_000)
 OTHER = region_id(TABLE, 1)
@@ -20,13 +27,12 @@ OTHER = region_id(TABLE, 1)
 
 def of(bucket: Bucket, region: int) -> set[str]:
     """What exists of a region."""
-    folder = manifest_folder(region).removesuffix("manifest/")
-    return {key for key in bucket.objects if key.startswith(folder)}
+    return {key for key in bucket.objects if key.startswith(region_folder(region))}
 
 
-async def dropped(bucket: Bucket) -> Node:
+async def dropped(bucket: Bucket, gate: Gate | None = None) -> Node:
     """A node that has just dropped R, and serves another region of the table."""
-    a = await Node(bucket, "a", 1, GRACE).start()
+    a = await Node(bucket, "a", 1, GRACE, gate).start()
     await a.open(10)
     await a.open(10, OTHER)
     for n in range(5):
@@ -228,4 +234,37 @@ async def test_a_drop_that_comes_during_a_look_is_not_put_off(bucket: Bucket) ->
     await a.until(lambda: drop_marker_key(R) in bucket.objects)
     await asyncio.sleep(3 * GRACE.delete_grace_ms / 1_000)
     assert drop_marker_key(R) not in bucket.objects
+    await a.kill()
+
+
+async def test_a_drop_ends_a_lane_whose_flush_was_never_reported(bucket: Bucket) -> None:
+    """No manifest named that lane any more, so it kept the dropped rows for ever."""
+    a = await Node(bucket, "a", 1, GRACE).start()
+    await a.open(10)
+    await a.put(10, [("h1", 1, 1.0)])
+    await a.kill()
+    b = await Node(bucket, "b", 2, GRACE).start()
+    await b.open(11, over=[a.lane])
+    await b.engine.flush([])
+    await b.kill()
+    c = await Node(bucket, "c", 3, GRACE).start()
+    c.tell(order(OrderKind.DROP, 12, over=[a.lane, b.lane]))
+    await c.until(lambda: any(isinstance(report, Closed) for report in c.reports))
+    assert (a.lane, await c.logs.seal(a.lane)) in [(stay.lane, stay.covered) for stay in c.last(Covered).stays]
+    await c.kill()
+
+
+async def test_one_wrong_listing_leaves_no_file_of_a_dropped_region(bucket: Bucket) -> None:
+    """The page of a proxy is read as an empty listing. The marker went, and nobody looked for those files again."""
+    wrong = list[str]()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if (operation, when) == ("list", "before"):
+            is_of_files = key in (region_folder(R), sst_folder(R)) and drop_marker_key(R) in bucket.objects
+            bucket.lists_nothing = is_of_files and not wrong
+            wrong.extend([key] if bucket.lists_nothing else [])
+
+    a = await dropped(bucket, gate)
+    await a.until(lambda: drop_marker_key(R) not in bucket.objects)
+    assert wrong and only_the_tombstone(bucket)
     await a.kill()

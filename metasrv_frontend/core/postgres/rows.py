@@ -31,6 +31,7 @@ UNIX_TO_2000_US = UNIX_TO_2000_DAYS * 86_400 * 1_000_000
 TEXT, NUMERIC, INTERVAL, TIMESTAMP, TIMESTAMPTZ, INT8 = 25, 1700, 1186, 1114, 1184, 20
 Array = Any  # of Arrow, of any type
 _LITERAL = re.compile(r"\b(?:Utf8|Boolean|U?Int(?:8|16|32|64)|Float(?:32|64)|Decimal128|IntervalMonthDayNano)\(")
+_RENAMED = re.compile(r"([a-z_]\w*)\(.*\):\d+", re.DOTALL)  # by column_names.py
 _CALL = re.compile(r"([a-z_]\w*)\((?:\)|\*\)|.*(?:\w\.\w|[A-Z]\w*\()).*", re.DOTALL)
 _STAR = re.compile(r"\*\s*+(?:,|from\b|exclude\b|except\b|replace\b)", re.IGNORECASE)
 
@@ -96,7 +97,7 @@ def columns_of(schema: pa.Schema, formats: Sequence[int] = ()) -> list[Column]:
 
 def title(name: str) -> str:
     """What PostgreSQL calls a column that the engine names by its expression: count(*) is count."""
-    call = _CALL.fullmatch(name)
+    call = _CALL.fullmatch(name) or _RENAMED.fullmatch(name)
     return call[1] if call else "?column?" if _LITERAL.search(name) else name
 
 

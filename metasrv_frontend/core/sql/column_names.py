@@ -67,7 +67,7 @@ def _named(column: exp.Expr, name: str) -> Change:
 
 def _unqualified(part: exp.Expr) -> str:
     """Its name without those of tables."""
-    return re.sub(r"\b[^\W\d]\w*+\.", "", _engine_name(part))
+    return re.sub(r"\b[^\W\d]\w*+\.", "", _engine_name(part)).replace("count(1)", "count(*)")
 
 
 def _engine_name(column: exp.Expr) -> str:

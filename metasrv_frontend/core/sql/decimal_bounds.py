@@ -6,6 +6,8 @@ works out while it plans: what is left is a plain comparison.
 
 Beside a decimal it rounds a float column, too. So a number that is cast to a decimal becomes a float there.
 
+The numbers in a list beside a REAL column become REAL, as in PostgreSQL. The engine would widen the column instead.
+
 It also leaves out the cast of a decimal that is compared, though that drops digits. With a zero added it keeps it.
 """
 
@@ -23,16 +25,18 @@ from metasrv_frontend.core.sql.rewrites import Change, changed, comparisons, tre
 _MAY_BE_FLOAT = re.compile(r"\d[.eE]|\.\d|\d{20}")
 _DOUBLE_DIGITS_MAX = 18  # behind the point. With more, the column may have no room before it
 _MAY_BE_DECIMAL = re.compile(r"\b(?:numeric|decimal)\b", re.IGNORECASE)
-_HUGE = re.compile(
-    r"'-?\d{24}"
-)  # beside a decimal the engine makes a DECIMAL(38, 15) of a float, and this does not fit
+_HUGE = re.compile(r"'-?\d{24}")  # too large for the DECIMAL(38, 15) that the engine makes of a float
 _ALL_DIGITS: tuple[list[str], ...] = ([], ["38", "18"])  # a bare NUMERIC, and the most that spellings.py makes of one
+_MAY_LIST = re.compile(r"\b(?:in|between)\b", re.IGNORECASE)
 _MAY_CAST = re.compile(r"::|cast", re.IGNORECASE)
 _NUMBER = re.compile(r"(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d\d?)?")
 
 
 def with_exact_numbers(sql: str, tables: Collection[Table]) -> str:
-    """The same query over these tables. It stays as it is where there are no decimals. Raises Unsupported."""
+    """The same query over these tables. Raises Unsupported."""
+    reals = {one.name.lower() for table in tables for one in table.schema.columns if one.type == "float32"}
+    if reals and _MAY_LIST.search(sql) and _MAY_BE_FLOAT.search(sql):
+        sql = with_comparisons(sql, partial(_as_reals, sql, reals))
     if _MAY_BE_DECIMAL.search(sql):
         floats = {one.name.lower() for table in tables for one in table.schema.columns if "float" in one.type}
         sql = with_comparisons(sql, partial(_as_floats, sql, floats)) if floats else sql
@@ -73,18 +77,44 @@ def _by_type(sql: str, value: exp.Expr, kind: str, then: Sequence[Change], other
     return start, stop, f"CASE WHEN starts_with({found}, '{kind}') THEN {first} ELSE {second} END"
 
 
+def _cast_to_decimal(side: exp.Expr) -> exp.Cast | None:
+    """The cast that it is, also behind a minus."""
+    found = side.unnest()
+    found = found.this.unnest() if isinstance(found, exp.Neg) else found
+    return found if isinstance(found, exp.Cast) and found.to.is_type("decimal") else None
+
+
+def _as_reals(sql: str, reals: Set[str], compared: exp.Expr) -> Change | None:
+    """Beside a REAL, the numbers of a list are REAL, too. So is a bound in quotes, whatever the other one is."""
+    if not isinstance(compared, exp.In | exp.Between) or not isinstance(compared.this, exp.Column):
+        return None
+    if _naming(compared, reals) is not compared.this:
+        return None
+    is_list, changes = len(compared.expressions) > 1, []
+    for side in list(compared.iter_expressions())[1:]:
+        given, (begin, end) = side.unnest(), side.meta["place"]
+        if given.is_string or (is_list and (given.is_number or _cast_to_decimal(side))):
+            changes.append((begin, end, f" CAST({sql[begin:end]} AS REAL) "))
+    return _by_type(sql, compared.this, "Float32", changes) if changes else None
+
+
 def _as_floats(sql: str, floats: Set[str], compared: exp.Expr) -> Change | None:
     """What stands in the place of a comparison of a float with casts to a decimal; None where it stays."""
     if (value := _naming(compared, floats)) is None:
         return None
+    if _cast_to_decimal(value) or any(comparisons(value)):  # an inner one must read as it does alone, in GROUP BY
+        return None
     changes = []
     for side in compared.iter_expressions():
-        if side is not value and isinstance(cast := side.unnest(), exp.Cast) and cast.to.is_type("decimal"):
+        if side is not value and (cast := _cast_to_decimal(side)):
             # Only by way of its text does a decimal become the nearest float.
             given, (begin, end) = cast.this.unnest(), side.meta["place"]
             is_bare = [one.name for one in cast.to.expressions] in _ALL_DIGITS
-            text = given.sql() if is_bare and given.is_string else f"CAST({sql[begin:end]} AS STRING)"
-            changes.append((begin, end, f" CAST({text} AS DOUBLE) "))
+            if is_bare and given.is_string:
+                sign = "-" * isinstance(side.unnest(), exp.Neg)
+                changes.append((begin, end, f" {sign}CAST({given.sql()} AS DOUBLE) "))
+            else:
+                changes.append((begin, end, f" CAST(CAST({sql[begin:end]} AS STRING) AS DOUBLE) "))
     return _by_type(sql, value, "Float", changes) if changes else None
 
 

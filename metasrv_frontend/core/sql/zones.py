@@ -130,6 +130,8 @@ def _kind(side: exp.Expr, kinds: Mapping[str, Kind]) -> Kind:
     side = side.unnest()
     if isinstance(side, exp.Column):
         return kinds.get(name_of(side.this), "")
+    if isinstance(side, exp.Any | exp.All):
+        return _kind(side.this, kinds) if isinstance(side.this, exp.Query) else ""
     if isinstance(side, exp.Select):
         return _kind(side.expressions[0].unalias(), kinds) if len(side.expressions) == 1 else ""
     if isinstance(side, exp.Add | exp.Sub):
@@ -147,6 +149,8 @@ def _kind(side: exp.Expr, kinds: Mapping[str, Kind]) -> Kind:
 
 
 def _of_call(name: str, given: list[Kind]) -> Kind:
+    if name == "nullif" and given:  # correlated.py puts it around a subquery
+        return given[0]
     if name in _CHOOSE:
         return given[0] if len(set(given)) == 1 else ""
     if name in ("date_trunc", "date_bin"):
@@ -159,8 +163,17 @@ def _midnights(sql: str, compared: exp.Expr, kinds: Mapping[str, Kind]) -> Itera
     sides = [(side, _kind(side, kinds)) for side in compared.iter_expressions()]
     found = {kind for side, kind in sides if not side.is_string}
     if _kind(compared.this, kinds) == "time" or found == {"day", "time"}:  # else another day might stay in UTC
-        for start, stop in (side.meta["place"] for side, kind in sides if kind == "day" and "place" in side.meta):
-            yield start, stop, _MIDNIGHT.format(day=sql[start:stop])
+        for day in (_to_replace(side) for side, kind in sides if kind == "day"):
+            if "place" in day.meta:
+                start, stop = day.meta["place"]
+                yield start, stop, _MIDNIGHT.format(day=sql[start:stop])
+
+
+def _to_replace(side: exp.Expr) -> exp.Expr:
+    """Behind IN, ANY and ALL it is the column of the subquery."""
+    has_rows = side.arg_key == "query" or isinstance(side, exp.Any | exp.All)
+    select = side.find(exp.Select) if has_rows else None
+    return select.expressions[0].unalias() if select else side
 
 
 def _since_1970(sql: str, call: exp.Anonymous, kinds: Mapping[str, Kind]) -> Iterator[Change]:

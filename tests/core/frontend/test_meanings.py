@@ -6,7 +6,7 @@ import pytest
 
 from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.postgres.parameters import bound, literal
-from metasrv_frontend.core.postgres.rows import TEXT
+from metasrv_frontend.core.postgres.rows import TEXT, title
 from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.sql.column_names import with_unique_names
@@ -169,6 +169,13 @@ def test_a_cast_in_a_column_does_not_change_the_order(columns: str, keys: str, o
     """Both had one name, so the rows were sorted by the column, and a LIMIT kept the wrong ones."""
     found = ask(with_usual_meanings(f"SELECT k, {columns} {GROUPS} ORDER BY {keys}", []))
     assert "".join(map(str, found["k"])) == order
+
+
+def test_a_column_that_got_a_name_keeps_its_title_for_postgresql() -> None:
+    """Clients read rows by it. To the engine, `count(1)` is `count(*)`."""
+    sql = "SELECT count(1)::text FROM generate_series(1, 19) GROUP BY value > 9 ORDER BY count(*)"
+    found = ask(with_usual_meanings(sql, []))
+    assert (title(found.column_names[0]), found[0].to_pylist()) == ("count", ["9", "10"])
 
 
 def test_a_column_that_is_its_own_key_keeps_its_name() -> None:

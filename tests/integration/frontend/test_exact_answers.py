@@ -207,10 +207,14 @@ async def test_p1_a_float_is_not_rounded_beside_a_numeric(tmp_path: Path) -> Non
         for condition, found in {
             "v > 0::numeric": [1, 2, 3], "0.3::numeric < v": [2], "v IN (0.3::numeric, 7::numeric)": [1],
             "v = 1.2345678901234567e-20::numeric": [3], "v NOT BETWEEN 0::numeric AND 0.3::numeric": [2],
+            f"v::numeric(38, 0) < '{10**27}'::numeric(38, 0)": [1, 2, 3],
+            "-v = -0.3::numeric": [1], "-v < -0.3::decimal(2, 1)": [2],
             "v = 0.34::decimal(2, 1)": [1], "round(v::numeric, 1) = 0.3::numeric": [1, 2],
         }.items():  # fmt: skip
             rows = await c.world.rows(f"SELECT ts FROM t WHERE {condition} ORDER BY 1")
             assert rows == [[ts] for ts in found], condition
+        group = "CASE WHEN v > 0.3::numeric THEN 1 ELSE 0 END"
+        assert await c.world.rows(f"SELECT count(*) FROM t GROUP BY {group} HAVING {group} > 0::numeric") == [[1]]
         await c.world.sql("DELETE FROM t WHERE v = CAST(0.3 AS NUMERIC)")
         assert await c.world.rows("SELECT ts FROM t ORDER BY 1") == [[2], [3]]
 
@@ -221,3 +225,29 @@ async def test_a_decimal_of_many_digits_can_be_asked_for(tmp_path: Path) -> None
         await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, n DECIMAL(38, 0))")
         await c.world.sql(f"INSERT INTO t VALUES (1, {10**23}), (2, {10**23 + 1})")
         assert await c.world.rows(f"SELECT ts FROM t WHERE n = {10**23 + 1}") == [[2]]
+
+
+async def test_p1_a_real_is_found_in_a_list_of_numbers(tmp_path: Path) -> None:
+    """P1: the column was widened and equalled none of them, so that a DELETE with NOT IN took all rows."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, r REAL)")
+        await c.world.sql("INSERT INTO t VALUES (1, 0.1), (2, -2.7), (3, 0.7)")
+        for condition in ("r IN (0.1, -2.7)", "r IN ('0.1', -2.7::numeric)", "r BETWEEN -3.5 AND '0.1'"):
+            assert await c.world.rows(f"SELECT ts FROM t WHERE {condition} ORDER BY 1") == [[1], [2]], condition
+        await c.world.sql("DELETE FROM t WHERE r NOT IN (0.1, -2.7)")
+        assert await c.world.rows("SELECT ts FROM t ORDER BY 1") == [[1], [2]]
+
+
+async def test_p1_a_day_of_a_subquery_begins_at_midnight_of_the_session(tmp_path: Path) -> None:
+    """P1: it began in UTC, and a DELETE of what is on no listed day took all rows."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(f"{NEW_YORK}{TABLE}; INSERT INTO t (ts, day) VALUES ('2024-05-31 22:00:00', '2024-06-01')")
+        for condition in (
+            "ts < (SELECT day FROM t ORDER BY day DESC LIMIT 1)", "ts < ALL (SELECT day FROM t)",
+            "ts + INTERVAL '2 hours' IN (SELECT day FROM t)", "ts + INTERVAL '2 hours' = ANY (SELECT day FROM t)",
+            "ts + INTERVAL '2 hours' IN (SELECT DISTINCT day FROM t)", "day IN (SELECT day FROM t GROUP BY day)",
+            "day IN (SELECT ts + INTERVAL '2 hours' FROM t)", "day = ANY (SELECT ts + INTERVAL '2 hours' FROM t)",
+        ):  # fmt: skip
+            assert await c.world.rows(f"{NEW_YORK}SELECT count(*) FROM t WHERE {condition}") == [[1]], condition
+        await c.world.sql(f"{NEW_YORK}DELETE FROM t WHERE ts + INTERVAL '2 hours' NOT IN (SELECT day FROM t)")
+        assert await c.world.rows("SELECT count(*) FROM t") == [[1]]

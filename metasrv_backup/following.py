@@ -19,7 +19,7 @@ from metasrv_backup.traffic import together
 THIN_MS = 600_000  # to look what may go takes a look at every backup
 OTHERS_MAX = 3  # a nightly backup comes in between once
 REST_MS = 1_000  # after a backup, also where a region has moved since
-AGAIN_MS = 10_000  # after a backup that failed, at least, unless they are to come more often
+AGAIN_MS = 10_000  # the least rest after a failed backup, unless `--every` is shorter
 LOG_MS, NOTE_MS = 1_000, 5_000  # between two looks at the log; between two words about it, to metasrv and beside it
 LAST_MS, LAST_LOOK_MS = 8_000, 100  # it goes on when it is told to end: a frontend that stops writes for five seconds
 GIVES_WAY_MS_MAX = 600_000  # to one attempt of `backup create`: nothing tells whether that process still runs

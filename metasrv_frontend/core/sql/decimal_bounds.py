@@ -12,6 +12,7 @@ It also leaves out the cast of a decimal that is compared, though that drops dig
 """
 
 import re
+import struct
 from collections.abc import Collection, Sequence, Set
 from decimal import Decimal
 from functools import partial
@@ -27,6 +28,7 @@ _DOUBLE_DIGITS_MAX = 18  # behind the point. With more, the column may have no r
 _MAY_BE_DECIMAL = re.compile(r"\b(?:numeric|decimal)\b", re.IGNORECASE)
 _HUGE = re.compile(r"'-?\d{24}")  # too large for the DECIMAL(38, 15) that the engine makes of a float
 _ALL_DIGITS: tuple[list[str], ...] = ([], ["38", "18"])  # a bare NUMERIC, and the most that spellings.py makes of one
+_REAL_MAX = 3.4028235e38
 _MAY_LIST = re.compile(r"\b(?:in|between)\b", re.IGNORECASE)
 _MAY_CAST = re.compile(r"::|cast", re.IGNORECASE)
 _NUMBER = re.compile(r"(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d\d?)?")
@@ -86,16 +88,29 @@ def _cast_to_decimal(side: exp.Expr) -> exp.Cast | None:
 
 def _as_reals(sql: str, reals: Set[str], compared: exp.Expr) -> Change | None:
     """Beside a REAL, the numbers of a list are REAL, too. So is a bound in quotes, whatever the other one is."""
-    if not isinstance(compared, exp.In | exp.Between) or not isinstance(compared.this, exp.Column):
+    value = _naming(compared, reals) if isinstance(compared, exp.In | exp.Between) else None
+    if value is None or value is not compared.this:
         return None
-    if _naming(compared, reals) is not compared.this:
+    if value.find(exp.Add, exp.Sub, exp.Mul, exp.Div) or any(comparisons(value)):  # PostgreSQL computes with doubles
         return None
     is_list, changes = len(compared.expressions) > 1, []
     for side in list(compared.iter_expressions())[1:]:
         given, (begin, end) = side.unnest(), side.meta["place"]
-        if given.is_string or (is_list and (given.is_number or _cast_to_decimal(side))):
+        if given.is_string and (real := _nearest_real(given.name)):
+            changes.append((begin, end, f" '{real}' "))  # it stays a text, since a column of text may have that name
+        elif is_list and given.is_number and (real := _nearest_real(given.sql())):
+            changes.append((begin, end, f" {real} "))
+        elif is_list and _cast_to_decimal(side):
             changes.append((begin, end, f" CAST({sql[begin:end]} AS REAL) "))
-    return _by_type(sql, compared.this, "Float32", changes) if changes else None
+    return _by_type(sql, value, "Float32", changes) if changes else None
+
+
+def _nearest_real(text: str) -> str:
+    """With all its digits; "" where the text is no number that a REAL holds, or is one already."""
+    if not _NUMBER.fullmatch(text.removeprefix("-")) or abs(number := float(text)) > _REAL_MAX:
+        return ""
+    (real,) = struct.unpack("f", struct.pack("f", number))
+    return "" if real == number else repr(real)
 
 
 def _as_floats(sql: str, floats: Set[str], compared: exp.Expr) -> Change | None:

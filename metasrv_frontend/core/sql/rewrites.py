@@ -65,10 +65,10 @@ class _Placing(BoundedParser):
         return self._noted(partial(super()._parse_in, this, alias))
 
     def _noted(self, read: Callable[[], exp.Expr]) -> exp.Expr:
-        """What stands behind BETWEEN or IN: where it ends, and whether NOT stood before that word."""
-        denied = self._tokens[self._index - 2].token_type is TokenType.NOT
+        """What stands behind BETWEEN or IN: where it begins and ends, and whether NOT stood before that word."""
+        denied, behind = self._tokens[self._index - 2].token_type is TokenType.NOT, self._prev.end + 1
         found = read()
-        found.meta.update(denied=denied, stop=self._prev.end + 1)
+        found.meta.update(denied=denied, behind=behind, stop=self._prev.end + 1)
         return found
 
 

@@ -111,7 +111,26 @@ def _of_type(name: str) -> Kind:
 def _names_given(tree: exp.Expr) -> Iterator[tuple[str, exp.Expr]]:
     """Each with what it stands for, as far as that is plain."""
     yield from ((name_of(one.args["alias"]), one.this) for one in tree.find_all(exp.Alias))
-    yield from ((name_of(name), exp.Null()) for one in tree.find_all(exp.TableAlias) for name in one.columns)
+    for one in tree.find_all(exp.TableAlias):
+        rows = _rows(one.parent) if one.columns and one.parent else []
+        for place, name in enumerate(one.columns):
+            yield from ((name_of(name), row[place] if place < len(row) else exp.Null()) for row in rows or [[]])
+
+
+def _rows(source: exp.Expr) -> list[list[exp.Expr]]:
+    """What makes the columns of a query or of VALUES: one list for each branch or row. Empty where it is not plain."""
+    if isinstance(source, exp.CTE | exp.Subquery):
+        return _rows(source.this)
+    if isinstance(source, exp.Values):
+        return [row.expressions for row in source.expressions]
+    if isinstance(source, exp.SetOperation) and not source.args.get("by_name"):
+        return [row for branch in (source.this, source.expression) for row in _rows(branch) or [[]]]
+    if not isinstance(source, exp.Select):
+        return []
+    if not source.is_star:
+        return [[one.unalias() for one in source.expressions]]
+    is_all = source.expressions == [exp.Star()] and source.args.get("from_") and not source.args.get("joins")
+    return _rows(source.args["from_"].this) if is_all else []
 
 
 def _kinds(tree: exp.Expr, stored: list[tuple[str, Kind]]) -> dict[str, Kind]:
@@ -132,12 +151,17 @@ def _kind(side: exp.Expr, kinds: Mapping[str, Kind]) -> Kind:
         return kinds.get(name_of(side.this), "")
     if isinstance(side, exp.Any | exp.All):
         return _kind(side.this, kinds) if isinstance(side.this, exp.Query) else ""
-    if isinstance(side, exp.Select):
-        return _kind(side.expressions[0].unalias(), kinds) if len(side.expressions) == 1 else ""
+    if isinstance(side, exp.Select | exp.SetOperation | exp.Values):
+        found = {_kind(row[0], kinds) if len(row) == 1 else "" for row in _rows(side)}
+        return found.pop() if len(found) == 1 else ""
+    if isinstance(side, exp.Filter | exp.Window):
+        return _kind(side.this, kinds)
     if isinstance(side, exp.Add | exp.Sub):
         moved, by = (side.expression, side.this) if is_span(side.this) else (side.this, side.expression)
-        kind = _kind(moved, kinds)
-        return kind if is_span(by) or _kind(by, kinds) == "whole" else ""
+        kind, other = _kind(moved, kinds), _kind(by, kinds)
+        if kind in ("day", "time") and not other:  # whatever it is moved by: a difference is compared with no time
+            return kind
+        return kind if is_span(by) or other == "whole" else ""
     if isinstance(side, exp.Anonymous):
         return _of_call(side.name.lower(), [_kind(one, kinds) for one in side.expressions])
     if isinstance(side, exp.Cast):
@@ -159,21 +183,35 @@ def _of_call(name: str, given: list[Kind]) -> Kind:
 
 
 def _midnights(sql: str, compared: exp.Expr, kinds: Mapping[str, Kind]) -> Iterator[Change]:
-    """Replace each day that is compared with a time by its first moment in the session's zone."""
+    """Make each day that is compared with a time its first moment in the session's zone.
+
+    Text is only added, so that the changes within a subquery stay.
+    """
     sides = [(side, _kind(side, kinds)) for side in compared.iter_expressions()]
     found = {kind for side, kind in sides if not side.is_string}
     if _kind(compared.this, kinds) == "time" or found == {"day", "time"}:  # else another day might stay in UTC
-        for day in (_to_replace(side) for side, kind in sides if kind == "day"):
-            if "place" in day.meta:
+        for day in (side for side, kind in sides if kind == "day"):
+            if day.arg_key == "query":  # of IN
+                yield from _rows_as_midnights(day.unnest(), compared.meta["behind"], compared.meta["stop"])
+            elif isinstance(day, exp.Any | exp.All) and "place" in day.meta:
                 start, stop = day.meta["place"]
-                yield start, stop, _MIDNIGHT.format(day=sql[start:stop])
+                yield from _rows_as_midnights(day.this.unnest(), sql.index("(", start), stop)
+            else:
+                yield from _as_midnight(day)
 
 
-def _to_replace(side: exp.Expr) -> exp.Expr:
-    """Behind IN, ANY and ALL it is the column of the subquery."""
-    has_rows = side.arg_key == "query" or isinstance(side, exp.Any | exp.All)
-    select = side.find(exp.Select) if has_rows else None
-    return select.expressions[0].unalias() if select else side
+def _as_midnight(day: exp.Expr) -> Iterator[Change]:
+    if "place" in day.meta:
+        yield from ((at, at, put) for at, put in zip(day.meta["place"], _MIDNIGHT.split("{day}"), strict=True))
+
+
+def _rows_as_midnights(query: exp.Expr, start: int, stop: int) -> Iterator[Change]:
+    """In its column where that is enough. Otherwise by a query around it, which fails if it names outer columns."""
+    if isinstance(query, exp.Select) and not (query.is_star or query.args.get("order") or query.args.get("having")):
+        yield from _as_midnight(query.expressions[0].unalias())
+    else:
+        yield start, start, f" (SELECT {_MIDNIGHT.format(day='day')} FROM "  # noqa: S608 - all of it is constant
+        yield stop, stop, " AS days (day)) "
 
 
 def _since_1970(sql: str, call: exp.Anonymous, kinds: Mapping[str, Kind]) -> Iterator[Change]:

@@ -232,7 +232,10 @@ async def test_p1_a_real_is_found_in_a_list_of_numbers(tmp_path: Path) -> None:
     async with cluster(tmp_path) as c:
         await c.world.sql("CREATE TABLE t (ts TIMESTAMP TIME INDEX, r REAL)")
         await c.world.sql("INSERT INTO t VALUES (1, 0.1), (2, -2.7), (3, 0.7)")
-        for condition in ("r IN (0.1, -2.7)", "r IN ('0.1', -2.7::numeric)", "r BETWEEN -3.5 AND '0.1'"):
+        for condition in (
+            "r IN (0.1, -2.7, 1e39)", "r IN ('0.1', -2.7::numeric)", "r BETWEEN -3.5 AND '0.1'", "abs(r) IN (0.1, 2.7)",
+            "ts IN (SELECT ts FROM (SELECT ts, 'on' AS r FROM t WHERE r < 0.5) WHERE r IN ('on', '0.1'))",
+        ):  # fmt: skip
             assert await c.world.rows(f"SELECT ts FROM t WHERE {condition} ORDER BY 1") == [[1], [2]], condition
         await c.world.sql("DELETE FROM t WHERE r NOT IN (0.1, -2.7)")
         assert await c.world.rows("SELECT ts FROM t ORDER BY 1") == [[1], [2]]
@@ -247,6 +250,12 @@ async def test_p1_a_day_of_a_subquery_begins_at_midnight_of_the_session(tmp_path
             "ts + INTERVAL '2 hours' IN (SELECT day FROM t)", "ts + INTERVAL '2 hours' = ANY (SELECT day FROM t)",
             "ts + INTERVAL '2 hours' IN (SELECT DISTINCT day FROM t)", "day IN (SELECT day FROM t GROUP BY day)",
             "day IN (SELECT ts + INTERVAL '2 hours' FROM t)", "day = ANY (SELECT ts + INTERVAL '2 hours' FROM t)",
+            "(SELECT min(day) FROM t WHERE day > ts) > ts", "ts < ALL (SELECT day FROM t ORDER BY day LIMIT 1)",
+            "ts + INTERVAL '2 hours' IN (SELECT DISTINCT day FROM t ORDER BY day DESC LIMIT 1)",
+            "ts + INTERVAL '2 hours' IN (SELECT day FROM t GROUP BY 1 HAVING day > DATE '2024-01-01')",
+            "ts + INTERVAL '2 hours' IN (SELECT day FROM t UNION SELECT current_date)",
+            "ts < (SELECT d FROM (VALUES (DATE '2024-06-01')) AS v (d))", "ts < DATE '2024-08-30' - 30 * 3",
+            "ts < (SELECT max(day) FILTER (WHERE n IS NULL) FROM t)",
         ):  # fmt: skip
             assert await c.world.rows(f"{NEW_YORK}SELECT count(*) FROM t WHERE {condition}") == [[1]], condition
         await c.world.sql(f"{NEW_YORK}DELETE FROM t WHERE ts + INTERVAL '2 hours' NOT IN (SELECT day FROM t)")

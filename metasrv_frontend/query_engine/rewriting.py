@@ -10,6 +10,7 @@ from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.quoted_numbers import with_plain_numbers
 from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
+from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.meanings import with_usual_meanings
 from metasrv_frontend.core.sql.scopes import Readable
 from metasrv_frontend.core.sql.typed_texts import with_typed_texts
@@ -39,4 +40,7 @@ def for_the_engine(query: Query, views: Sequence[Table] = ()) -> Query:
         sql = with_moments_at_zones(sql, query.session.zone)
         return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
 
-    return replace(query, sql=exact(query.sql), views=tuple(view._replace(sql=exact(view.sql)) for view in query.views))
+    try:
+        return replace(query, sql=exact(query.sql), views=tuple(v._replace(sql=exact(v.sql)) for v in query.views))
+    except RecursionError as error:
+        raise Unsupported("so long a chain of operators is not supported: write fewer of them") from error

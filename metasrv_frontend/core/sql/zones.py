@@ -123,8 +123,12 @@ def _rows(source: exp.Expr) -> list[list[exp.Expr]]:
         return _rows(source.this)
     if isinstance(source, exp.Values):
         return [row.expressions for row in source.expressions]
-    if isinstance(source, exp.SetOperation) and not source.args.get("by_name"):
-        return [row for branch in (source.this, source.expression) for row in _rows(branch) or [[]]]
+    branches = []
+    while isinstance(source, exp.SetOperation) and not source.args.get("by_name"):  # a chain may have thousands
+        branches.append(source.expression)
+        source = source.this
+    if branches:
+        return [row for branch in (source, *branches) for row in _rows(branch) or [[]]]
     if not isinstance(source, exp.Select):
         return []
     if not source.is_star:

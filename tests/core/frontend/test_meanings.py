@@ -15,6 +15,8 @@ from metasrv_frontend.core.sql.meanings import with_usual_meanings
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import statements
 from metasrv_frontend.query_engine.engine import QueryEngine
+from metasrv_frontend.query_engine.rewriting import for_the_engine
+from metasrv_frontend.query_engine.wire import Query
 from tests.core.frontend.test_query_engine import ask, query
 
 DAYS = Table(
@@ -239,3 +241,15 @@ def test_grafanas_steps_below_a_second_each_have_their_row(step_ms: int) -> None
     step = step_ms / 1000
     times = f"SELECT to_timestamp_millis(1700000000000 + n * {step_ms}) AS at FROM generate_series(1, 1000) AS s (n)"
     assert first_row(f"SELECT count(DISTINCT floor(extract(epoch from at)/{step})*{step}) FROM ({times})") == [1000]
+
+
+@pytest.mark.slow
+def test_long_chains_in_a_session_with_a_zone() -> None:
+    """Both ended as an internal error."""
+
+    def exact(condition: str) -> str:
+        return for_the_engine(Query(f"SELECT 1 WHERE {condition}", (), Session(zone="Europe/Berlin"))).sql
+
+    assert "TIMESTAMPTZ" in exact(f"now() IN ({' UNION ALL '.join(['SELECT current_date'] * 1_100)})")
+    with pytest.raises(Unsupported, match="so long a chain"):
+        exact(f"now() < current_date{' - 1' * 1_100}")

@@ -3,11 +3,13 @@
 import configparser
 import os
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import structlog
 
 from groundwork.core.errors import BadInput
+from groundwork.runtime.config import BYTE_ORDER_MARK
 
 log = structlog.get_logger()
 _FILES = {"AWS_CONFIG_FILE": "~/.aws/config", "AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials"}
@@ -79,7 +81,9 @@ def _read(profile: str) -> dict[str, str]:
         section = profile if variable == "AWS_SHARED_CREDENTIALS_FILE" or profile == "default" else f"profile {profile}"
         file = configparser.ConfigParser(interpolation=None, strict=False, default_section="")
         try:
-            if not file.read(path, encoding="utf-8-sig") and os.access(path, os.F_OK):
+            file.read_string(Path(path).read_text(encoding="utf-8").removeprefix(BYTE_ORDER_MARK), path)
+        except OSError:
+            if os.access(path, os.F_OK):
                 log.warning("profile_not_read", reason=f"{path} is there, and this account cannot read it")
         except (configparser.Error, UnicodeDecodeError) as error:
             raise BadInput(path, f"cannot be read: {str(error).splitlines()[0]}") from error

@@ -15,6 +15,8 @@ import msgspec.inspect
 from groundwork.core.errors import BadInput
 
 T = TypeVar("T")
+# Editors on Windows begin a file with it. The codec that drops it is a module, which another account may fail to load.
+BYTE_ORDER_MARK = "\ufeff"
 _UNKNOWN = re.compile(r"unknown field `(.+)`")
 _LOGIN = re.compile(r"(?<=['\"]).*@")  # before the host of a URL, where it may have a password
 _NAME = "[a-z0-9][a-z0-9-]{0,62}"
@@ -150,7 +152,7 @@ def read_config(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise BadInput("--config", f"cannot read {path}: {error.strerror}") from error
     try:
-        values = tomllib.loads(raw.decode("utf-8-sig"))  # editors on Windows begin a file with a byte order mark
+        values = tomllib.loads(raw.decode().removeprefix(BYTE_ORDER_MARK))
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise BadInput(str(path), f"not valid TOML: {error}") from error
     for field in _pasted(values):

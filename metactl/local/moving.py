@@ -41,7 +41,7 @@ from groundwork.owned.log import FIRST, LOG, MOVER, listed_in
 from groundwork.owned.waiting import COME, MOVING
 from groundwork.runtime.accounts import Owner
 from groundwork.runtime.clock import SystemClock
-from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.runtime.config import BYTE_ORDER_MARK, ObjectStoreConfig
 from groundwork.runtime.confirming import confirm
 from groundwork.runtime.disk import Disk
 from groundwork.runtime.host_audit import audited
@@ -117,13 +117,13 @@ def _replace_section(file: Path, section: str) -> None:
     new = file.with_suffix(".new")
     new.unlink(missing_ok=True)
     with (
-        file.open(encoding="utf-8-sig") as old,
+        file.open() as old,
         open(new, "x", opener=functools.partial(os.open, mode=0o600)) as written,
     ):
         owner = os.fstat(old.fileno())
         with contextlib.suppress(PermissionError):  # then it stays with the owner of the folder, who has made it
             os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it
-        written.write(_with_section(file, old.read(), section))
+        written.write(_with_section(file, old.read().removeprefix(BYTE_ORDER_MARK), section))
         written.flush()
         Disk().sync(written.fileno())
     Disk().replace(new, file)

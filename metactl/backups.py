@@ -212,8 +212,9 @@ class World:
             else:
                 store = open_object_store(config, self.workers, slowness=SLOWNESS)
         except BadInput as error:
-            if not error.field.startswith("object_store"):  # that is a setting, and this command has no file of them
+            if not error.field.startswith("object_store"):
                 raise
+            # The error names a setting of a configuration file. Here the user has typed that as PLACE.
             raise BadInput("PLACE", str(error).removeprefix(f"{error.field}: ")) from error
         return config, store
 

@@ -103,7 +103,7 @@ class Dropped:
         if newest is None or not newest.tombstone:
             log.error("drop_without_tombstone", region_id=region_id, means="nothing of it is deleted")
             return
-        # With the manifests, which tell a wrong listing from a region without files.
+        # The listing includes the manifests, so an empty one is wrong even where the region has no files.
         if not (keys := await self._context.store.list(region_folder(region_id))):
             raise StoreUnavailable(f"the store lists nothing of region {region_text(region_id)}, and has its tombstone")
         ssts = ssts_below(keys, newest.epoch)

@@ -192,7 +192,7 @@ class Handover:
         for _ in range(CLAIM_ATTEMPTS_MAX):
             current = await self._to_drop(order, table)
             # Who wrote the tombstone may have died before it said where the lanes end. They would keep the rows.
-            # So may who wrote a flush, whose manifest names those lanes no more.
+            # The report of a flush may be lost, too, and then the manifest no longer names its lanes.
             stays = current.stays if current and not current.tombstone else ()
             stays += _whole(set(order.over) - {stay.lane for stay in stays}, order)
             ends = [(stay, await self._end_of(stay, order)) for stay in stays]

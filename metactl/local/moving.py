@@ -116,10 +116,7 @@ def _replace_section(file: Path, section: str) -> None:
     """The service may have put a link to any file in the place of the new one."""
     new = file.with_suffix(".new")
     new.unlink(missing_ok=True)
-    with (
-        file.open() as old,
-        open(new, "x", opener=functools.partial(os.open, mode=0o600)) as written,
-    ):
+    with file.open() as old, open(new, "x", opener=functools.partial(os.open, mode=0o600)) as written:
         owner = os.fstat(old.fileno())
         with contextlib.suppress(PermissionError):  # then it stays with the owner of the folder, who has made it
             os.chown(written.fileno(), owner.st_uid, owner.st_gid)  # the account of the service goes on reading it

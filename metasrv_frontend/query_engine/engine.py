@@ -173,7 +173,7 @@ class QueryEngine:
         config = SessionConfig().with_default_catalog_and_schema(CATALOG, database).with_information_schema(False)
         # People count on the order of a subquery, as PostgreSQL keeps it, also for a LIMIT behind it.
         config = config.set("datafusion.sql_parser.enable_subquery_sort_elimination", "false")
-        # Its shortcut to the first groups by min or max drops the winner where a group has a NaN.
+        # With this optimization, ORDER BY min(v) LIMIT n may drop the first group where another group has a NaN.
         config = config.set("datafusion.optimizer.enable_topk_aggregation", "false")
         config = config if zone == UTC else config.set("datafusion.execution.time_zone", zone)
         session = SessionContext(config.with_target_partitions(1).with_batch_size(self._batch_rows), runtime)

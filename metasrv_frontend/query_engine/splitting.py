@@ -84,7 +84,7 @@ def _split(session: SessionContext, plan: LogicalPlan, query: Query, here: Sessi
     apart = len(cuts) == 1 and not cuts[0].merge and "read" in rest["relations"][0]["root"]["input"]
     found = Split(encoded(rest), parts, apart=apart)
     frame = frame_of(here, found.rest)
-    frame.execution_plan()  # it reads back some joins that it cannot run
+    frame.execution_plan()  # the engine accepts some joins from Substrait that it cannot run; this raises for them
     types, whole = frame.schema(), session.create_dataframe_from_logical_plan(plan).schema()
     return found if types.equals(whole) else Split(why=f"the parts would come to {types}, not {whole}")
 

@@ -31,7 +31,7 @@ UNIX_TO_2000_US = UNIX_TO_2000_DAYS * 86_400 * 1_000_000
 TEXT, NUMERIC, INTERVAL, TIMESTAMP, TIMESTAMPTZ, INT8 = 25, 1700, 1186, 1114, 1184, 20
 Array = Any  # of Arrow, of any type
 _LITERAL = re.compile(r"\b(?:Utf8|Boolean|U?Int(?:8|16|32|64)|Float(?:32|64)|Decimal128|IntervalMonthDayNano)\(")
-_RENAMED = re.compile(r"([a-z_]\w*)\(.*\):\d+", re.DOTALL)  # by column_names.py
+_RENAMED = re.compile(r"([a-z_]\w*)\(.*\):\d+", re.DOTALL)  # a call that column_names.py has named, as avg(v):2
 _CALL = re.compile(r"([a-z_]\w*)\((?:\)|\*\)|.*(?:\w\.\w|[A-Z]\w*\()).*", re.DOTALL)
 _STAR = re.compile(r"\*\s*+(?:,|from\b|exclude\b|except\b|replace\b)", re.IGNORECASE)
 

@@ -1,4 +1,4 @@
-"""The engine knows a column of a result by a name that leaves out its casts. So different ones may have one name."""
+"""The engine names a result column after its expression, without the casts. So two expressions may share a name."""
 
 import re
 from collections import Counter
@@ -30,9 +30,9 @@ def with_unique_names(sql: str) -> str:
 
 
 def with_sort_keys_apart(sql: str) -> str:
-    """The same query, in which ORDER BY takes no column of the result for a key that differs from it by a cast.
+    """The same query, with an alias for each result column that differs from a sort key only by a cast.
 
-    `SELECT avg(v)::int ... ORDER BY avg(v)` was sorted by the whole numbers.
+    Without it, the engine sorts `SELECT avg(v)::int ... ORDER BY avg(v)` by the whole numbers.
     """
     if not (_CAST.search(sql) and _SORTED_BY_EXPRESSION.search(sql) and (tree := tree_of(sql))):
         return sql
@@ -40,15 +40,16 @@ def with_sort_keys_apart(sql: str) -> str:
 
 
 def _like_keys(select: exp.Select) -> Iterator[Change]:
-    """Names of their own for the columns that have the name of something else in ORDER BY."""
+    """Give an alias to each column that shares its name with a different expression in ORDER BY."""
     order, distinct = select.args.get("order"), select.args.get("distinct")
-    if not order or (distinct and not distinct.args.get("on")):  # then each key has to be a column of the result
+    if not order or (distinct and not distinct.args.get("on")):  # with DISTINCT, each key is a result column anyway
         return
     computed = {
         number: (column, _unqualified(column))
         for number, column in enumerate(select.expressions, 1)
         if not column.alias and not _PLAIN.fullmatch(_engine_name(column))
     }
+    # A key that is exactly one of the columns means that column, so it is left out of the search.
     times = Counter(name for _, name in computed.values())
     meant = {column.unnest() for column, name in computed.values() if times[name] == 1}
     others = order.copy()

@@ -1,14 +1,14 @@
-"""Comparisons of a decimal with a number, written so that the engine gets them right.
+"""Comparisons of decimals and floats with numbers, written so that the engine gets them right.
 
 The engine reads a number with a point as a float, and beside a decimal it makes a decimal of that float: of `8.2`,
 8.199999999999999. So the number is said as a decimal, where what it is compared with is one. Whether it is, the engine
 works out while it plans: what is left is a plain comparison.
 
-Beside a decimal it rounds a float column, too. So a number that is cast to a decimal becomes a float there.
+The engine rounds a float column that is compared with a decimal. So a cast to a decimal becomes a float there.
 
 The numbers in a list beside a REAL column become REAL, as in PostgreSQL. The engine would widen the column instead.
 
-It also leaves out the cast of a decimal that is compared, though that drops digits. With a zero added it keeps it.
+The engine leaves out the cast of a decimal that is compared, though that drops digits. Adding a zero keeps it.
 """
 
 import re

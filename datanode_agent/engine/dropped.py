@@ -72,8 +72,7 @@ class Dropped:
         self._since_ms = {region: self._since_ms.get(region, now_ms) for region in kept}
         self._mine &= set(kept)
         if not self._has_looked:
-            self._has_looked = True
-            await self._find_own([region for region in known if region not in self._mine])
+            self._has_looked = await self._find_own([region for region in known if region not in self._mine])
         for region_id, since_ms in list(self._since_ms.items()):
             if now_ms - since_ms >= grace_ms * (1 if region_id in self._mine else ORPHAN_GRACES):
                 try:
@@ -82,8 +81,11 @@ class Dropped:
                     self._context.failed("upkeep", str(error))
                     log.warning("drops_not_cleaned", region_id=region_id, why=str(error))
 
-    async def _find_own(self, regions: list[int]) -> None:
-        """Find those that this node dropped before it started again: their markers have its name."""
+    async def _find_own(self, regions: list[int]) -> bool:
+        """Find those that this node dropped before it started again: their markers have its name.
+
+        False where the store failed. The round goes on, since a marker that never can be read must not hold up others.
+        """
         me = self._context.node_id.encode()
         for at in range(0, len(regions), MARKERS_AT_ONCE):
             some = regions[at : at + MARKERS_AT_ONCE]
@@ -91,7 +93,12 @@ class Dropped:
                 names = await self._context.store.get_many([drop_marker_key(region) for region in some])
             except Damaged:
                 continue  # they are left for later, as those of others are
+            except StoreUnavailable as error:
+                self._context.failed("upkeep", str(error))
+                log.warning("drops_not_cleaned", why=str(error))
+                return False
             self._mine.update(region for region, name in zip(some, names, strict=True) if name == me)
+        return True
 
     async def _clean(self, region_id: int) -> None:
         try:

@@ -12,11 +12,13 @@ the status 200 an object: the page of a proxy in maintenance would be taken for 
 """
 
 import asyncio
+import contextlib
 import errno
 import os
 import re
 from collections.abc import Sequence
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
 import obstore
@@ -36,6 +38,7 @@ TIMED_BYTES = 128 << 10  # a larger body has time for all that share the line wi
 _NEVER = timedelta(days=1)  # the client has a limit of its own, and knows no other way to have none
 METADATA_SERVICE = "169.254.169.254"  # whom the client asks for credentials where the environment holds none
 _KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+_ROLE_SERVICE, _ROLE_TOKEN = "AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"
 _FIRST_ENDPOINT = "AWS_ENDPOINT_URL_S3"  # the client prefers it to any endpoint that it is told
 _URL = re.compile(r"https?://([\w.-]+|\[[0-9A-Fa-f:.]+\])(:(?P<port>\d{1,5}))?(/\S*)?")
 _PLAIN = re.compile(r"[\w.:/-]*", re.ASCII)  # what a bucket or a region may have, since they become part of a URL
@@ -162,9 +165,7 @@ class ObstoreStore:
 
 def open_s3(config: ObjectStoreConfig, slowness: int = 1) -> ObstoreStore:
     """The store of `[object_store] s3_*`; credentials come from the environment, or a profile. Raises BadInput."""
-    for name in (*_KEYS, "AWS_SESSION_TOKEN"):
-        if not os.environ.get(name, "").isprintable():  # the client would fail with a page of its own defects
-            raise BadInput(name, "it has the end of a line or another control character in it: remove that")
+    _check_secrets()
     # Amazon takes no put without a checksum where a bucket has Object Lock. The signature needs this one anyway.
     options: dict[str, Any] = {"conditional_put": "etag", "checksum_algorithm": "SHA256", **of_profile()}
     endpoint = _endpoint(config)
@@ -197,6 +198,18 @@ def open_s3(config: ObjectStoreConfig, slowness: int = 1) -> ObstoreStore:
     except ValueError as error:
         why = f"the prefix {config.s3_prefix!r} cannot be used: leave out empty parts, `.` and `..`"
         raise BadInput("object_store.s3_prefix", why) from error
+
+
+def _check_secrets() -> None:
+    """Raise BadInput for what no header of a request can have. The client would panic at it."""
+    for name in (*_KEYS, "AWS_SESSION_TOKEN"):
+        if not os.environ.get(name, "").isprintable():
+            raise BadInput(name, "it has the end of a line or another control character in it: remove that")
+    if os.environ.get(_KEYS[0]) or not os.environ.get(_ROLE_SERVICE):
+        return  # the token is not used
+    with contextlib.suppress(OSError):  # the file may come later, and the client says so while it is missing
+        if not Path(os.environ.get(_ROLE_TOKEN, "")).read_text(errors="replace").isprintable():
+            raise BadInput(_ROLE_TOKEN, "its file has the end of a line in it: write the token alone, as `printf` does")
 
 
 def _check_names(config: ObjectStoreConfig, region: str) -> None:
@@ -249,7 +262,7 @@ def _giver_of_credentials(text: str) -> str:
     url = asked[1] if (asked := _ASKED.search(text)) else ""
     if url == "REDACTED":  # it has the token in it
         return "STS, asked for AWS_ROLE_ARN with AWS_WEB_IDENTITY_TOKEN_FILE,"
-    of_container = os.environ.get("AWS_CONTAINER_CREDENTIALS_FULL_URI", "").rstrip("/")
+    of_container = os.environ.get(_ROLE_SERVICE, "").rstrip("/")
     if url and (url.rstrip("/") == of_container or _ROLE_OF_A_HOST.match(url)):
         server = url.split("/")[2].rpartition("@")[2]  # its path may be all that it takes to get the credentials
         return f"the service for the role of this host or container, at {server},"

@@ -87,6 +87,10 @@ class ObjectStoreConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     # What `sites` are shown by a process that has no [tls] of its own: a standalone that goes on in their stores.
     tls: TlsConfig | None = None
 
+    def __post_init__(self) -> None:
+        """A template may name the own store first, and then all three. It must not count twice towards a majority."""
+        msgspec.structs.force_setattr(self, "sites", tuple(dict.fromkeys(self.sites)))
+
 
 class KafkaConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Apache Kafka, for `log_store = "kafka"`. The names are those of its own clients, with "_" for ".".

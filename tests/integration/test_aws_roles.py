@@ -1,5 +1,6 @@
 """Roles that Amazon's services give to pods and machines, and what else the environment says to the S3 client."""
 
+import asyncio
 import json
 import ssl
 import threading
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from groundwork.core.errors import StoreRefused, StoreUnavailable
+from groundwork.core.errors import BadInput, StoreRefused, StoreUnavailable
 from groundwork.objects.s3 import open_s3
 from groundwork.runtime.config import ObjectStoreConfig
 from tests.authority import Authority
@@ -181,3 +182,17 @@ async def test_the_secret_part_of_the_address_of_a_role_is_not_told(
     with pytest.raises(StoreUnavailable, match="gives no credentials") as raised:
         await _put(places, environment, monkeypatch)
     assert "secret-id" not in str(raised.value)
+
+
+async def test_a_token_with_the_end_of_a_line_is_refused_in_words(
+    places: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """`echo` writes such a file, and the client panicked at it. Beside keys it is not used, and does no harm."""
+    await asyncio.to_thread(Path(places["token"]).write_text, "token-of-the-pod\n")
+    environment = {
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI": "{amazon}/role",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": "{token}",
+    }
+    with pytest.raises(BadInput, match="AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE: its file has the end of a line"):
+        await _put(places, environment, monkeypatch)
+    assert await _put(places, KEYS, monkeypatch)

@@ -95,3 +95,13 @@ def test_a_timeout_without_waiting_is_refused() -> None:
     """A script that stopped the host after `drain --timeout 5m` did so at once."""
     ended = CliRunner().invoke(cli, ["drain", "dn-1", "--yes", "--timeout", "5m"])
     assert (ended.exit_code, "--timeout: it counts only with --wait" in ended.output) == (2, True), ended.output
+
+
+@pytest.mark.parametrize(
+    ("bucket", "key", "named"), [("kept", "key\n", "AWS_ACCESS_KEY_ID"), ("ke pt", "key", "PLACE")]
+)
+def test_a_backup_names_what_is_wrong_with_its_bucket(bucket: str, key: str, named: str) -> None:
+    """That is the variable or PLACE, and never a setting of a file that the command has not read."""
+    keys = {"AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": "secret"}
+    ended = CliRunner().invoke(cli, ["backup", "list", f"s3://{bucket}"], env=keys)
+    assert (ended.exit_code, f"{named}: it has" in ended.output) == (2, True), ended.output

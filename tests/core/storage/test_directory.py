@@ -19,7 +19,7 @@ from groundwork.objects.directory import PIECE_BYTES, DirectoryStore
 from groundwork.objects.s3 import ObstoreStore
 from groundwork.raft.config import RaftConfig
 from groundwork.raft.storage import open_storage
-from groundwork.runtime.config import ObjectStoreConfig
+from groundwork.runtime.config import ObjectStoreConfig, load_config
 from groundwork.runtime.disk import Disk
 from tests.sim.workers import InlineWorkers
 
@@ -205,6 +205,12 @@ def test_the_configuration_names_exactly_one_store(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(BadInput, match="cannot use"):
         open_object_store(ObjectStoreConfig(directory=str(tmp_path / "file")), workers)
+
+
+def test_a_store_that_is_named_twice_counts_once(tmp_path: Path) -> None:
+    """Else two stores that refuse a client would be only half of four, and no majority."""
+    (tmp_path / "store.toml").write_text('sites = ["b:1", "a:1", "b:1", "c:1"]')
+    assert load_config(tmp_path / "store.toml", ObjectStoreConfig).sites == ("b:1", "a:1", "c:1")
 
 
 def test_an_s3_endpoint_that_is_away_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -252,6 +252,15 @@ def test_p1_settings_that_somebody_has_edited_name_the_new_store_too(tmp_path: P
         name_store(files, new)
 
 
+def test_settings_with_a_byte_order_mark_name_the_new_store_too(tmp_path: Path) -> None:
+    """An editor on Windows puts it there, and the programs take such a file."""
+    write_settings(tmp_path, 4000)
+    files, new = [tmp_path / name for name in SETTINGS], ObjectStoreConfig(directory="/elsewhere")
+    files[1].write_text(files[1].read_text(), encoding="utf-8-sig")
+    name_store(files, new)
+    assert load_datanode(files[1]).object_store == new
+
+
 def test_settings_are_not_written_through_a_link(tmp_path: Path) -> None:
     """Whoever had taken over the service could have root replace any file of the host, and give it to him."""
     write_settings(tmp_path, 4000)

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from datanode_agent.engine.dropped import LOOK_GRACES, ORPHAN_GRACES
+from groundwork.core.errors import StoreUnavailable
 from groundwork.core.ids import region_id
 from groundwork.core.manifest import (
     DROPS_FOLDER,
@@ -267,4 +268,22 @@ async def test_one_wrong_listing_leaves_no_file_of_a_dropped_region(bucket: Buck
     a = await dropped(bucket, gate)
     await a.until(lambda: drop_marker_key(R) not in bucket.objects)
     assert wrong and only_the_tombstone(bucket)
+    await a.kill()
+
+
+@pytest.mark.parametrize(("failures", "graces"), [(1, 4), (1_000, ORPHAN_GRACES + 3)])
+async def test_a_failed_read_of_its_marker_is_repeated(bucket: Bucket, failures: int, graces: int) -> None:
+    """After a restart the node took it for that of another at once. Now it does so only while it cannot read it."""
+    failed = list[str]()
+
+    async def gate(operation: str, key: str, when: str) -> None:
+        if operation.startswith("get") and key.startswith(DROPS_FOLDER) and len(failed) < failures:
+            failed.append(key)
+            raise StoreUnavailable("the store is away")
+
+    a = await dropped(bucket)
+    await a.kill()
+    a = await Node(bucket, "a", 2, GRACE, gate).start()
+    await asyncio.sleep(graces * GRACE.delete_grace_ms / 1_000)
+    assert failed and only_the_tombstone(bucket)
     await a.kill()

@@ -172,5 +172,7 @@ def _fill(before: Any, after: Any, part: float, fill: str, nothing: Any) -> Any:
 
 
 def shown(time_ns: int, epoch_ns: int) -> int | str:
-    """A time as the client wants it."""
-    return time_ns // epoch_ns if epoch_ns else f"{np.datetime64(time_ns, 'ns')}".rstrip("0").rstrip(".") + "Z"
+    """A time as the client wants it. As in InfluxDB, a number is cut towards 1970."""
+    if epoch_ns:
+        return time_ns // epoch_ns if time_ns >= 0 else -(-time_ns // epoch_ns)
+    return f"{np.datetime64(time_ns, 'ns')}".rstrip("0").rstrip(".") + "Z"

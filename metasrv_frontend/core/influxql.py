@@ -10,6 +10,7 @@ from typing import NamedTuple
 from groundwork.core.errors import BadInput
 from groundwork.core.table import COLUMNS_MAX, TIME_MAX, TIME_UNITS_NS, ColumnRole, Table
 from metasrv_frontend.core.influx_conditions import any_of, condition_of
+from metasrv_frontend.core.influx_order import order_of
 from metasrv_frontend.core.influx_refusals import check_column
 from metasrv_frontend.core.influx_words import UNITS_NS, Token, Words, tokens_of, with_values
 from metasrv_frontend.core.influx_zones import Zone, step_sql
@@ -155,7 +156,9 @@ class Selection:
         first = [f"{sql} AS {name}" for sql, name in self._first.items()] or named
         by = [quoted(tag) if quoted(tag) in of_tags else "''" for tag in tags]  # no row has it: it is empty in all
         of_series = [f"{of_tags.get(sql, sql)} AS {key}" for sql, key in zip(by, keys, strict=True)]
-        what = ", ".join([*of_series, f"{shown} AS _time", *first])
+        order = order_of(words)
+        ties = {} if self._calls else order.ties(table, tags)
+        what = ", ".join([*of_series, f"{shown} AS _time", *first, *(f"{sql} AS {tie}" for tie, sql in ties.items())])
         sql = f"SELECT {what} FROM {quoted(table.database)}.{quoted(table.name)} WHERE {condition}"  # noqa: S608 - all is quoted
         if grouped and (tags or step_ns):
             sql += f" GROUP BY {', '.join([*by, *([shown] if step_ns else [])])}"
@@ -168,19 +171,14 @@ class Selection:
             there = any_of([f"{quoted(name)} IS NOT NULL" for name, _ in columns])
             sql = f"SELECT {', '.join([*keys, '_time', *named])} FROM ({sql})"  # noqa: S608
             sql = f"SELECT * FROM ({sql}) WHERE {there} OR _time IS NULL"  # noqa: S608 - that step is refused later
-        if words.took("ORDER", "BY"):
-            words.expect("TIME")
-        down = words.took("DESC")
-        words.took("ASC")
-        sql += f" ORDER BY {', '.join([*keys, '_time' + (' DESC' if down else '')])}"
-        rows = words.last_words()
+        names = tuple(name for name, _ in columns)
+        sql, rows = order.sorted(sql, keys, names, [*ties]), order.rows
         if not tags and not step_ns:  # else they count in each series, and once it is filled
             sql += ("" if rows.stop is None else f" LIMIT {rows.stop - rows.start}") + f" OFFSET {rows.start}"
             rows = slice(None)
-        names = tuple(name for name, _ in columns)
         filled = fill != "none" if step_ns else grouped and fill not in _FILLS
         frame_sql = self._frame(table, tags, fill, since, until) if filled else ""
-        return Select(table, sql, tuple(tags), names, step_ns, fill, down, rows, frame_sql, zone, runs)
+        return Select(table, sql, tuple(tags), names, step_ns, fill, order.down, rows, frame_sql, zone, runs)
 
     def _spell_out(self, table: Table) -> None:
         """A lone `count(*)`, `first(*)` or `last(*)` means that function of each field. These take any type."""
@@ -254,7 +252,7 @@ class Selection:
 
     def _columns(self, table: Table, tags: Sequence[str], fill: str, empty: bool = False) -> list[tuple[str, str]]:
         """Name and SQL of each column; `empty`: in a step without rows. Each function is filled before arithmetic."""
-        found: list[tuple[str, str]] = []
+        found: list[tuple[str, str, bool]] = []
         nothing = "CAST(NULL AS DOUBLE)" if fill in _FILLS else f"({fill})"
         point = nothing if empty else self._point(table) or "{}"
         for tokens in self._items:
@@ -268,7 +266,7 @@ class Selection:
                 words.end()
                 apart = (table.schema.time.name, *tags)
                 names = sorted(column.name for column in table.schema.columns if column.name not in apart)
-                found += [(name, point.format(quoted(name))) for name in names]
+                found += [(name, point.format(quoted(name)), False) for name in names]
                 continue
             name, sql, calls = "", "", len(_calls_in(tokens))
             while words.next.text and not words.took("AS"):
@@ -293,11 +291,11 @@ class Selection:
                 else:
                     raise BadInput("q", f"{token.text!r} is not known in a column: ask in SQL")
                 name = f"{name}_{token.text}" if name else token.text
-            if words.next.text:
+            if is_given := bool(words.next.text):
                 name = words.name()
             if words.next.text:
                 raise BadInput("q", f"a comma or FROM is expected where {words.next.text!r} is")
-            found.append((name, sql))
+            found.append((name, sql, is_given))
         return _numbered(found)
 
     def _worked_out(self, sql: str) -> str:
@@ -357,12 +355,12 @@ def _is_time(tokens: Sequence[Token], table: Table) -> bool:
     return tokens[0].text.lower() == "time" and table.schema.column(tokens[0].text) in (None, table.schema.time)
 
 
-def _numbered(columns: list[tuple[str, str]]) -> list[tuple[str, str]]:
-    """A name that is taken gets a number."""
-    found, numbers = {"time": ""}, Counter[str]()
-    for name, sql in columns:
+def _numbered(columns: list[tuple[str, str, bool]]) -> list[tuple[str, str]]:
+    """A name that is taken gets a number. One that is given by AS is kept for its column, also for a later one."""
+    found, numbers, given = {"time": ""}, Counter[str](), {name for name, _, is_given in columns if is_given}
+    for name, sql, is_given in columns:
         free = name
-        while free in found:
+        while free in found or (free in given and not (is_given and free == name)):
             numbers[name] += 1
             free = f"{name}_{numbers[name]}"
         found[free] = sql

@@ -8,7 +8,7 @@ import pytest
 
 from groundwork.core.errors import BadInput
 from groundwork.core.table import Column, ColumnRole, Schema, Table
-from metasrv_frontend.core.influx_results import Room, series_of
+from metasrv_frontend.core.influx_results import Room, series_of, shown
 from metasrv_frontend.core.influxql import Selection, statements
 from metasrv_frontend.core.samples import STALE, VALUE
 from metasrv_frontend.core.session import Session
@@ -64,6 +64,17 @@ def test_a_name_gets_a_number_only_where_it_is_taken() -> None:
     assert [*ask("SELECT used_percent, used, used FROM m")] == ["time", "used_percent", "used", "used_1"]
     twice = ask("SELECT moving_average(used, 2), moving_average(used, 3) FROM m")
     assert [*twice] == ["time", "moving_average", "moving_average_1"]
+
+
+def test_a_given_name_stays_with_its_column() -> None:
+    """An earlier column took it, so a client read the wrong values under that name."""
+    found = ask("SELECT max(used), max(used_percent) AS max FROM m")
+    assert (found["max"], found["max_1"]) == ([100.0], [8])
+
+
+def test_an_epoch_is_cut_towards_1970() -> None:
+    """Earlier times were one unit less than those of InfluxDB."""
+    assert [shown(time_ns, 1_000) for time_ns in (-1_500, -1_000, -1, 1_500)] == [-1, -1, 0, 1]
 
 
 def test_only_time_itself_is_left_out_of_the_columns() -> None:

@@ -81,3 +81,17 @@ async def test_all_fields_of_a_wide_measurement_can_be_asked_for(tmp_path: Path)
         for asked in ("*", "count(*)", "last(*)"):
             (found,) = await ask(w, f"SELECT {asked} FROM wide")
             assert [row[1:] for row in found["values"]] == [[1] * 900], asked
+
+
+async def test_pages_have_each_row_once(tmp_path: Path) -> None:
+    """Telegraf gives all its series one time. Such rows had another order in each page, so some were in none."""
+    async with cluster(tmp_path) as (w, _):
+        lines = [f"m,host=h{n % 20:02} n={n}i {n // 20}" for n in range(100)]
+        assert (await w.write("\n".join(lines), "/write")).status_code == 204
+        for asked, wanted in [
+            ("n FROM m", range(100)),
+            ("n, host FROM m ORDER BY time DESC", range(99, -1, -1)),
+            ("n AS host FROM m GROUP BY dc", range(100)),
+        ]:
+            pages = [await ask(w, f"SELECT {asked} LIMIT 15 OFFSET {offset}") for offset in range(0, 100, 15)]
+            assert [row[1] for (page,) in pages for row in page["values"]] == [*wanted], asked

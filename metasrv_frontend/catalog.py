@@ -128,10 +128,14 @@ class Catalog:
 
     async def all_present(self, until_ms: float) -> None:
         """After `present`: wait until all other names are as new as that one. Raises Unknown."""
+        await self._catch_up(until_ms, "so nothing was changed: ask again, or ask another one")
+
+    async def _catch_up(self, until_ms: float, means: str) -> None:
+        """Wait until this frontend knows all that the leader knew at its last answer. Raises Unknown."""
         revision = self._routes.leader_revision
         while self._routes.revision < revision:
             if self._clock.now_ms() >= until_ms:
-                raise Unknown("this frontend is behind metasrv, so nothing was changed: ask again, or ask another one")
+                raise Unknown(f"this frontend is behind metasrv, {means}")
             await self._routes.changed(LOOK_MS)
 
     async def described(self, name: TableName, session: Session, until_ms: float) -> Table:
@@ -192,7 +196,7 @@ class Catalog:
             raise
 
     async def alter_database(self, alter: SetDatabaseTtl, until_ms: float) -> None:
-        """Change how long its tables keep their rows. Raises NoDatabase."""
+        """Change how long its tables keep their rows. Raises NoDatabase, Unknown."""
         try:
             await self._routes.set_database_options(
                 alter.name, ttl_ms=alter.ttl_ms, deadline_ms=self._left_ms(until_ms)
@@ -201,6 +205,8 @@ class Catalog:
             if refused.kind == "not_found":
                 raise NoDatabase(alter.name) from refused
             raise
+        # The answer lacks the tables. Under their old versions, a datanode that is behind would drop rows as expired.
+        await self._catch_up(until_ms, "and does not keep to the new time to live yet: ask again before you write")
 
     async def drop_database(self, drop: DropDatabase, until_ms: float) -> None:
         """Drop it with all its tables. Raises NoDatabase, Refused."""

@@ -234,7 +234,7 @@ class Selects:
                 raise NotComputed(planned.split.why)
             try:
                 return await self._computed(statement, query, planned, asker, flow)
-            except (RegionUnreachable, QueryFailed):
+            except (RegionUnreachable, QueryFailed, TooMuchData):
                 if (flow is not None and flow.begun) or not await self._catalog.changed(query.tables, asker.until_ms):
                     raise
 

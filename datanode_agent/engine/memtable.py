@@ -51,7 +51,7 @@ class Replayed:
 
     def __init__(self, rows: Sequence[Entry]) -> None:
         self._rows: Sequence[Entry] | None = rows
-        self._table: pa.Table | None = None
+        self._tables: list[pa.Table] | None = None  # as they were written, since its readers have different schemas
         self._counts: list[tuple[int, int]] | None = None
 
     def counts(self) -> list[tuple[int, int]]:
@@ -64,17 +64,18 @@ class Replayed:
 
     def table(self, schema: Schema, columns: Sequence[str] | None = None) -> pa.Table:
         """All of it, in these columns of `schema`, with the order of each row. Raises Damaged."""
-        rows, table = self._rows, self._table
-        if table is None:
+        rows, tables = self._rows, self._tables
+        if tables is None:
             if not rows:
                 return conform(stored_schema(schema).empty_table(), schema, columns)
             runs = (list(run) for _, run in groupby(rows, lambda r: r.schema_version))
-            table = pa.concat_tables(
-                [_decode(run[at : at + PACK_PARTS], schema) for run in runs for at in range(0, len(run), PACK_PARTS)]
-            )
+            tables = [
+                pa.concat_tables(_decode(run[at : at + PACK_PARTS], schema) for at in range(0, len(run), PACK_PARTS))
+                for run in runs
+            ]
             self.counts()  # now, since the entries are given up
-            self._table, self._rows = table, None
-        return conform(table, schema, columns)
+            self._tables, self._rows = tables, None
+        return pa.concat_tables(conform(table, schema, columns) for table in tables)
 
 
 Part = Live | Packed | Replayed
@@ -191,11 +192,10 @@ def _stack_live(parts: Sequence[Live]) -> pa.Table:
 
 def _decode(rows: Sequence[Entry], schema: Schema) -> pa.Table:
     table = decode_spliced([r.payload for r in rows], arrow_schema(schema.at(rows[0].schema_version))).combine_chunks()
-    table = with_order(
+    return with_order(
         table,
         np.array([r.epoch for r in rows], dtype=np.int64),
         np.array([r.sequence for r in rows], dtype=np.int64),
         np.array([r.rows for r in rows], dtype=np.int64),
         np.array([r.kind for r in rows]) == EntryKind.DELETE.value,
     )
-    return conform(table, schema)

@@ -99,14 +99,14 @@ class Scanner:
             return
         names = zip(plan.columns, request.names or plan.columns, strict=True)
         rows = pa.schema([arrow_schema(plan.schema).field(column).with_name(name) for column, name in names])
-        try:
-            make = Summed if request.sum else partial(answer_of, request.fragment)
-            answer: Answer = await self._context.workers.run(lambda: make(rows))
-        except BadInput as error:
-            yield pb.ScanReply(refused=self._refuse(request, pb.BAD_REQUEST, str(error)))
-            return
         with region.reading(s.key for s in snapshot.manifest.ssts):
-            # Held before the first piece leaves: a slow caller may take longer than the files stay otherwise.
+            # Held before the first wait: a worker or a slow caller may take longer than the files stay otherwise.
+            try:
+                make = Summed if request.sum else partial(answer_of, request.fragment)
+                answer: Answer = await self._context.workers.run(lambda: make(rows))
+            except BadInput as error:
+                yield pb.ScanReply(refused=self._refuse(request, pb.BAD_REQUEST, str(error)))
+                return
             yield pb.ScanReply(ipc=answer.schema.serialize().to_pybytes())
             try:
                 async for message in pieces(

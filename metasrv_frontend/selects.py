@@ -25,7 +25,7 @@ from metasrv_frontend.core.results import Code, NoSuchTable, QueryFailed, arrow_
 from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.aligned import Aligned
 from metasrv_frontend.core.sql.catalogs import without_catalogs
-from metasrv_frontend.core.sql.column_names import with_unique_names
+from metasrv_frontend.core.sql.column_names import is_about_names, with_unique_names
 from metasrv_frontend.core.sql.errors import Unchecked
 from metasrv_frontend.core.sql.spellings import with_engine_names
 from metasrv_frontend.core.sql.text import Statement, statements
@@ -304,7 +304,7 @@ class Selects:
             except QueryFailed as refused:
                 if refused.code is Code.INVALID_SYNTAX and statement.names() >= {"range", "align"}:
                     text = await self._in_steps(statement, asker)
-                elif "require unique expression names" in str(refused):
+                elif is_about_names(str(refused)):
                     text = await self.beside(statement.size, functools.partial(with_unique_names, statement.text))
                 elif refused.code in (Code.PLAN_QUERY, Code.ENGINE_EXECUTE_QUERY):
                     text = with_days(statement, query.tables, str(refused))

@@ -6,17 +6,24 @@ from collections.abc import Iterator
 
 from sqlglot import exp
 
+from metasrv_frontend.core.sql.nodes import name_of
 from metasrv_frontend.core.sql.quoting import quoted
 from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
 
 _CAST = re.compile(r"::|cast\b", re.IGNORECASE)
 # Most queries are sorted by names and numbers alone, and need not be parsed.
 _SORTED_BY_EXPRESSION = re.compile(r'\border\b(?!(?>(?!case\b)[\w\s,."]){0,500}+(?:$|[;)]))', re.IGNORECASE)
+_ABOUT_NAMES = re.compile("require unique expression names|ORDER BY expressions .* must appear|Column in ORDER BY must")
 _PLAIN = re.compile(r"[\w.*]*")  # the name of a column, a number or a star
 
 
+def is_about_names(refusal: str) -> bool:
+    """Whether `with_unique_names` may help where the engine has said this."""
+    return bool(_ABOUT_NAMES.search(refusal))
+
+
 def with_unique_names(sql: str) -> str:
-    """The same query, in which a column of a result has a name of its own where it had that of one before it."""
+    """The same query, in which a column of a result has a name of its own where it shared one."""
     changes, tree = [], tree_of(sql)
     for select in tree.find_all(exp.Select) if tree else ():
         seen = set()
@@ -25,8 +32,44 @@ def with_unique_names(sql: str) -> str:
                 continue
             if (name := _engine_name(column)) in seen:
                 changes.append(_named(column, f"{column.output_name or name}:{number}"))
+            elif isinstance(column, exp.Cast):
+                changes += _cast_of_a_column(select, column, number)
             seen.add(name)
     return changed(sql, changes)
+
+
+def _cast_of_a_column(select: exp.Select, cast: exp.Cast, number: int) -> Iterator[Change]:
+    """The engine cannot tell `ts::date` from the `ts` of a star or of ORDER BY.
+
+    As in PostgreSQL, a key that is only `ts` means the result column. In any other key it is that of the table.
+    """
+    name, order = _column_name(cast), _order(select) or exp.Order()
+    keys = [one.this for one in order.expressions if _is_only(one.this, name)]
+    others = (one for one in select.expressions if one is not cast)
+    if not name or (keys and (select.is_star or name in map(_column_name, others))):
+        return  # such a key may mean two columns
+    if select.is_star or name in map(_column_name, order.find_all(exp.Column)):
+        yield _named(cast, f"{name}:{number}")
+        yield from ((*key.meta["place"], f" {quoted(f'{name}:{number}')} ") for key in keys)
+
+
+def _order(select: exp.Select) -> exp.Order | None:
+    """None beside DISTINCT ON, whose keys must stay as they are. The engine tells those from the result by itself."""
+    distinct = select.args.get("distinct")
+    return None if distinct and distinct.args.get("on") else select.args.get("order")
+
+
+def _column_name(part: exp.Expr) -> str:
+    """That of an alias, or of the column within casts and brackets. Empty for anything else."""
+    while isinstance(part, exp.Cast | exp.Paren):
+        part = part.this
+    name = part.args.get("alias") or (part.this if isinstance(part, exp.Column) else None)
+    return name_of(name) if isinstance(name, exp.Identifier) else ""
+
+
+def _is_only(key: exp.Expr, name: str) -> bool:
+    inner = key.unnest()
+    return isinstance(inner, exp.Column) and not inner.table and _column_name(inner) == name
 
 
 def with_sort_keys_apart(sql: str) -> str:

@@ -260,3 +260,23 @@ async def test_p1_a_day_of_a_subquery_begins_at_midnight_of_the_session(tmp_path
             assert await c.world.rows(f"{NEW_YORK}SELECT count(*) FROM t WHERE {condition}") == [[1]], condition
         await c.world.sql(f"{NEW_YORK}DELETE FROM t WHERE ts + INTERVAL '2 hours' NOT IN (SELECT day FROM t)")
         assert await c.world.rows("SELECT count(*) FROM t") == [[1]]
+
+
+async def test_a_column_that_is_cast_can_be_a_sort_key(tmp_path: Path) -> None:
+    """The engine refused these. As in PostgreSQL, the name alone means the result, and else it is the table's."""
+    async with cluster(tmp_path) as c:
+        await c.world.sql(f"{TABLE}; INSERT INTO t (ts, n) VALUES (1, 9), (2, 10), (3, 100)")
+        as_text, as_numbers = [["10"], ["100"], ["9"]], [["9"], ["10"], ["100"]]
+        for asked, wanted in (
+            ("n::text FROM t ORDER BY n", as_text),
+            ("t.N::text FROM t ORDER BY (n) DESC", as_text[::-1]),
+            ("DISTINCT n::text FROM t ORDER BY n", as_text),
+            ("n::text FROM t ORDER BY t.n", as_numbers),
+            ("n::text FROM t ORDER BY n + 0, n", as_numbers),
+            ("n::text FROM t GROUP BY n HAVING n > 9 ORDER BY n", as_text[:2]),
+            ("ts::date, count(*) FROM t GROUP BY 1 ORDER BY ts", [["1970-01-01", 3]]),
+            ("*, n::text FROM (SELECT n FROM t WHERE n = 9)", [[9, "9"]]),
+            ("DISTINCT ON (n) n::text, 1, 1 FROM t ORDER BY n LIMIT 1", [["9", 1, 1]]),
+        ):
+            assert await c.world.rows(f"SELECT {asked}") == wanted, asked
+        assert not (await c.world.sql("SELECT *, n::text FROM t ORDER BY n")).is_success, "it may mean either"

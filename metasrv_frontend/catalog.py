@@ -8,7 +8,7 @@ from groundwork.client.routes import RouteClient
 from groundwork.core.database import Database, View
 from groundwork.core.errors import Refused, Unknown
 from groundwork.core.ports import Clock
-from groundwork.core.table import INFORMATION_SCHEMA, Column, Table
+from groundwork.core.table import INFORMATION_SCHEMA, Column, Schema, Table
 from metasrv_frontend.core.information_schema import Known
 from metasrv_frontend.core.results import Code, NoDatabase, NoSuchTable, QueryFailed
 from metasrv_frontend.core.session import Session, TableName, check_new_name, new_database
@@ -31,6 +31,7 @@ from metasrv_frontend.core.sql.statements import (
 from metasrv_frontend.core.views import ListedView, as_table, listed
 
 LOOK_MS = 20  # a new view changes no route, and wakes nobody
+ASK_MS = 1_000  # for metasrv to say whether a table has changed: a query that has failed keeps its place meanwhile
 
 
 class Catalog:
@@ -162,13 +163,15 @@ class Catalog:
         return listed(self._routes.databases())
 
     async def changed(self, tables: Iterable[Table], until_ms: float) -> bool:
-        """Whether one of them is known to have other columns by now: not where metasrv does not say so in time."""
+        """Whether one of them has other columns by now. Where metasrv does not say so soon, as far as is known."""
+        asks = True
         for table in tables:
-            left_ms = self._left_ms(until_ms)
+            newest, left_ms = self._routes.table(table.name, table.database), min(ASK_MS, self._left_ms(until_ms))
             try:
-                newest = await self._routes.refresh(table.name, deadline_ms=left_ms, database=table.database)
+                if asks:
+                    newest = await self._routes.refresh(table.name, deadline_ms=left_ms, database=table.database)
             except Unknown:
-                return False
+                asks = False
             if newest is not None and newest.schema.version > table.schema.version:
                 return True
         return False
@@ -255,11 +258,11 @@ class Catalog:
                 raise
 
     async def create(self, create: CreateTable, session: Session, until_ms: float) -> Table:
-        """Make a table. Raises QueryFailed where it is there already."""
+        """Make a table, and return it as it was made. Raises QueryFailed where it is there already."""
         if self._routes.table(create.table.name, create.table.database or session.database) is None:
             check_new_name("table", create.table.name)
         try:
-            return await self._routes.create_table(
+            table = await self._routes.create_table(
                 create.table.name,
                 create.columns,
                 partition_columns=create.partition_columns,
@@ -278,6 +281,11 @@ class Catalog:
             if refused.kind == "no_database":
                 raise NoDatabase(create.table.database or session.database) from refused
             raise
+        if table.schema.version == 1:
+            return table
+        # A second attempt is told the table as it is by then, and the rows of CREATE TABLE AS have its first columns.
+        first = Schema(1, tuple(create.columns), create.merge_mode)
+        return replace(table, schema=first, partition_columns=tuple(create.partition_columns))
 
     async def undo(self, made: Table, until_ms: float) -> None:
         """Drop this very table, unless somebody has renamed it. Never another one that has its name."""

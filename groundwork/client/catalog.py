@@ -178,7 +178,7 @@ class CatalogClient:
         )
         event = routes_pb2.RoutesEvent(dropped_table_ids=[reply.table.table_id] if reply.table.table_id else [])
         self._tell(self.cache.apply_event(event))
-        if held and not table_id:
+        if held and table_id in (0, held.table_id):  # the answer to a second attempt names no table
             self.cache.free_name(held, reply.revision)
 
     async def create_database(
@@ -212,6 +212,7 @@ class CatalogClient:
             raise Unknown(f"{error}. {IN_STEPS}") from error
         gone = [table.table_id for table in tables]
         self._tell(self.cache.apply_event(routes_pb2.RoutesEvent(dropped_table_ids=gone)))
+        self._tell(self.cache.drop_left_over(name))  # what was made while the request was under way
 
     async def create_view(
         self,
@@ -244,4 +245,6 @@ class CatalogClient:
         """One's own change is in the cache when the call returns, however far behind the watched replica is."""
         self._tell(self.cache.merge(reply.revision, [reply.table], reply.routes))
         self.leader_revision = reply.revision
-        return table_from_wire(reply.table)
+        table = table_from_wire(reply.table)
+        self._tell(self.cache.drop_left_over(table.database))  # the answer to its drop may have overtaken this one
+        return table

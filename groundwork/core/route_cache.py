@@ -113,6 +113,14 @@ class RouteCache:
         if self._names.get(name) == table.table_id and self._as_of[table.table_id] < revision:
             del self._names[name]
 
+    def drop_left_over(self, database: str) -> set[int]:
+        """Where that database is known to be gone, so are its tables of before; the ids of their regions."""
+        revision, there = self._databases
+        if database in there:
+            return set()
+        old = [t for t, table in self._tables.items() if table.database == database and self._as_of[t] < revision]
+        return set[int]().union(*map(self._drop, old))
+
     def reset_revision(self) -> None:
         """Accept snapshots of any revision again: every replica is behind what is held (a start from backup)."""
         self.revision = 0

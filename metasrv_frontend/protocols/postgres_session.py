@@ -238,7 +238,8 @@ class Session:
                 if describes:
                     self._tell_of(portal, outcome.schema)
                 elif (told := portal.described) is not None and not told.is_like(outcome.schema):
-                    if not told.is_like(await self._columns(told.sql)):
+                    now = await self._columns(portal.sql)  # its table may have been changed back since it ran
+                    if not told.is_like(await self._columns(told.sql)) or now is None or now.names != outcome.names:
                         raise OtherColumns
                     outcome.schema = told.schema  # it is the values that made them others
                 await self._send(outcome, portal.formats, rows)

@@ -18,6 +18,7 @@ _DIRECTIONS = {
     "SORT_DIRECTION_ASC_NULLS_FIRST": "ASC NULLS FIRST", "SORT_DIRECTION_ASC_NULLS_LAST": "ASC NULLS LAST",
     "SORT_DIRECTION_DESC_NULLS_FIRST": "DESC NULLS FIRST", "SORT_DIRECTION_DESC_NULLS_LAST": "DESC NULLS LAST",
 }  # fmt: skip
+_TURNED = dict(zip(_DIRECTIONS, reversed(_DIRECTIONS), strict=True))  # each direction's opposite
 # Of the squares' sum {0} around the mean of {1} values.
 _SPREADS = {
     "var": "{0} / nullif({1} - 1, 0)", "stddev": "sqrt({0} / nullif({1} - 1, 0))",
@@ -177,6 +178,10 @@ class _Cutter:
             return parts, _SPREADS[name].format(squares, f"sum({count})")
         if name not in ("first_value", "last_value") or not sorts:
             return None
+        if name == "last_value":
+            # Of rows that tie, the engine's last_value picks by the column's type, so an answer would mix several rows.
+            turned = [{**key, "direction": _TURNED[key["direction"]]} for key in sorts]
+            return self._measure(self._as("first_value", {**measure, "measure": {**function, "sorts": turned}}), at)
         # By what it is sorted, of the same row; a part without rows has nothing to say.
         places = [{**measure, "measure": {**function, "arguments": [{"value": key["expr"]}]}} for key in sorts]
         one = {**measure, "measure": {**function, "arguments": [{"value": {"literal": {"i64": "1"}}}], "sorts": []}}

@@ -1,11 +1,11 @@
 """What a plan needs of each table, read off the engine's optimized logical plan: columns, time range, limit, regions.
 
 Everything here may only ask for too much, never for too little: the engine filters again. Where a table is read more
-than once the needs are joined; where the plan hides a read of it (a subquery inside an expression) all of it is needed.
+than once the needs are joined; where a read stays hidden in the subquery of an expression, all tables are needed whole.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import product
 from math import prod
 from typing import Any, NamedTuple
@@ -19,6 +19,7 @@ TIME_MIN, TIME_MAX = -(1 << 63), (1 << 63) - 1  # inclusive and exclusive
 _UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 LIMIT_MAX = (1 << 63) - 1  # a datanode takes no more, and a LIMIT with its OFFSET may come to more
 KEYS_MAX = 1_000  # for which regions are looked up: where a query names more, all are read
+_SCAN, _JOINED_SUBQUERY = "TableScan: ", "SubqueryAlias: __scalar_sq_"  # as lines of the engine's plans begin
 _FLIPPED = {"<": ">", "<=": ">=", ">": "<", ">=": "<=", "=": "="}
 
 
@@ -97,14 +98,22 @@ def everything_of(table: Table) -> Need:
     return Need(frozenset(c.name for c in table.schema.columns))
 
 
-def needs_of_plan(plan: Any, tables: Iterable[Table], database: str) -> dict[int, Need]:
+def needs_of_plan(plan: Any, tables: Iterable[Table], database: str, as_joins: Callable[[], Any]) -> dict[int, Need]:
     """What an optimized logical plan needs of each table that it reads, by table id.
 
-    `database` is that of names without one.
+    `database` is that of names without one. The engine does not show the subquery of an expression to its callers.
+    `as_joins` gives the same plan with such subqueries as joins, in which no condition has moved; or None.
     """
     known = {(table.database, table.name): table for table in tables}
+    scans, told = list(_scans(plan)), plan.display_indent()
+    if "Subquery:" in told and (hidden := told.count(_SCAN) - len(scans)):
+        joined = as_joins()
+        within = [one for one in _scans(joined) if one.is_in_subquery] if joined is not None else []
+        if len(within) != hidden + sum(one.is_in_subquery for one in scans):
+            return {table.table_id: everything_of(table) for table in known.values()}
+        scans += within
     needs: dict[int, Need] = {}
-    for scan, predicates in _scans(plan):
+    for scan, predicates, _ in scans:
         _, schema, name = scan.fqn()
         table = known.get((schema or database, name))
         if table is None:
@@ -112,8 +121,6 @@ def needs_of_plan(plan: Any, tables: Iterable[Table], database: str) -> dict[int
         need = _need_of_scan(scan, predicates, table)
         held = needs.get(table.table_id)
         needs[table.table_id] = held.join(need) if held else need
-    if any(line.lstrip().startswith("Subquery:") for line in plan.display_indent().splitlines()):
-        return {table.table_id: everything_of(table) for table in known.values()}
     return needs
 
 
@@ -135,18 +142,26 @@ def reads_of(tables: Iterable[Table], needs: Mapping[int, Need], split: Split) -
     return reads
 
 
-def _scans(plan: Any) -> Iterator[tuple[Any, list[Any]]]:
-    """Every table scan with the predicates of the filters right above it."""
-    pending: list[tuple[Any, list[Any]]] = [(plan, [])]
+class _Scan(NamedTuple):
+    """A read of a table."""
+
+    scan: Any
+    predicates: list[Any]  # of the filters right above it
+    is_in_subquery: bool  # that has become a join
+
+
+def _scans(plan: Any) -> Iterator[_Scan]:
+    pending: list[tuple[Any, list[Any], bool]] = [(plan, [], False)]
     while pending:
-        node, predicates = pending.pop()
-        variant: Any = node.to_variant() if node.display().startswith(("TableScan", "Filter")) else None
+        node, predicates, is_within = pending.pop()
+        told = node.display()
+        variant: Any = node.to_variant() if told.startswith((_SCAN, "Filter")) else None
         kind = type(variant).__name__
         if kind == "TableScan":
-            yield variant, [*predicates, *variant.filters()]
+            yield _Scan(variant, [*predicates, *variant.filters()], is_within)
             continue
         below = [*predicates, variant.predicate()] if kind == "Filter" else []
-        pending.extend((child, below) for child in node.inputs())
+        pending.extend((child, below, is_within or told.startswith(_JOINED_SUBQUERY)) for child in node.inputs())
 
 
 def _need_of_scan(scan: Any, predicates: list[Any], table: Table) -> Need:

@@ -13,12 +13,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 
 import pyarrow as pa
-from datafusion import DataFrame, RuntimeEnvBuilder, SessionConfig, SessionContext, SQLOptions, col, lit
+from datafusion import DataFrame, LogicalPlan, RuntimeEnvBuilder, SessionConfig, SessionContext, SQLOptions, col, lit
 from datafusion.catalog import Catalog, Schema
 from msgspec.structs import replace
 
 from groundwork.core.arrow import arrow_schema, in_zone
 from groundwork.core.table import DATABASE, Table
+from metasrv_frontend.core.optimizer_rules import DROPS_KEYS, MOVES_CONDITIONS, harmful_rules
 from metasrv_frontend.core.pushdown import TIME_MIN, Planned, Split, needs_of_plan
 from metasrv_frontend.core.results import (
     Code,
@@ -70,9 +71,9 @@ class QueryEngine:
         """What the query needs, and the columns of its result. Raises QueryFailed, NoSuchTable."""
         try:
             session = self._session(query, {})
-            frame = session.sql_with_options(query.sql, self._options)
+            frame = self._frame(session, query.sql)
             plan = frame.optimized_logical_plan()
-            needs = needs_of_plan(plan, query.tables, query.session.database)
+            needs = needs_of_plan(plan, query.tables, query.session.database, lambda: self._as_joins(plan, query))
             explains = plan.display().startswith(("Explain", "Analyze"))
             [run] = plan.inputs() if explains else [plan]
             # Before it is optimized, a CASE or a UNION has the type of its first part.
@@ -116,11 +117,32 @@ class QueryEngine:
             raise _typed(error, query.session) from error
 
     def _whole(self, query: Query, data: Regions) -> DataFrame:
-        return self._session(query, data).sql_with_options(query.sql, self._options)
+        return self._frame(self._session(query, data), query.sql)
+
+    def _frame(self, session: SessionContext, sql: str) -> DataFrame:
+        """Without the rules of the optimizer that would change its answer."""
+        frame = session.sql_with_options(sql, self._options)
+        written = frame.logical_plan().display_indent()
+        harmful = harmful_rules(written, lambda: frame.optimized_logical_plan().display_indent())
+        for rule in harmful:
+            session.remove_optimizer_rule(rule)
+        return session.sql_with_options(sql, self._options) if harmful else frame
+
+    def _as_joins(self, plan: LogicalPlan, query: Query) -> LogicalPlan | None:
+        """It is only looked at, for what its subqueries read. None where the engine cannot make joins of them."""
+        session = self._context(query.session.database, query.session.zone)
+        session.sql("SET datafusion.optimizer.enable_physical_uncorrelated_scalar_subquery = false")
+        session.remove_optimizer_rule(MOVES_CONDITIONS)  # an outer one would get into the subquery
+        try:
+            return session.create_dataframe_from_logical_plan(plan).optimized_logical_plan()
+        except Exception:  # noqa: BLE001 - the engine's errors have no class of their own
+            return None
 
     def _finishing(self, query: Query, data: Regions, parts: Split) -> DataFrame:
         """The rest of a query, over the results of its parts."""
         session = self._context(zone=query.session.zone)
+        for rule in (MOVES_CONDITIONS, DROPS_KEYS):  # the plan has had them already, unless they do harm
+            session.remove_optimizer_rule(rule)
         register(session, parts.parts, [data.get(number, ()) for number in range(len(parts.parts))])
         frame = frame_of(session, parts.rest)
         if query.analyzes:

@@ -126,7 +126,7 @@ def _plain_spans(words: Sequence[Token]) -> Iterator[Change]:
 
 def _with_brackets(sql: str) -> str:
     if tree := tree_of(sql):
-        mixed = {id(select) for select in tree.find_all(exp.Select) if _joins_by_equal(select)}
+        mixed = {id(select) for select in tree.find_all(exp.Select) if _joins_by_equal(select) or _lacks_keys(select)}
         found = tree.find_all(exp.NullSafeEQ, exp.NullSafeNEQ)
         return changed(sql, [put for one in found for put in _apart(one, id(one.parent_select) in mixed)])
     if (TokenType.DISTINCT, TokenType.FROM) in pairwise(word.token_type for word in statements(sql)[0].words):
@@ -140,6 +140,21 @@ def _joins_by_equal(select: exp.Select) -> bool:
     return any(join.args.get("using") or join.method for join in joins) or (
         bool(joins) and any(map(_has_columns, select.find_all(exp.EQ)))
     )
+
+
+def _lacks_keys(select: exp.Select) -> bool:
+    """Whether some of its joins have a key that may be null, and others have none. These make null unequal in all."""
+    joins = [join for join in select.find_all(exp.Join) if join.parent_select is select]
+    return len({_has_null_key(join.args.get("on")) for join in joins}) > 1
+
+
+def _has_null_key(condition: exp.Expr | None) -> bool:
+    """Whether it holds only where two columns are not distinct."""
+    if condition is None:
+        return False
+    condition = condition.unnest()
+    parts = condition.flatten() if isinstance(condition, exp.And) else [condition]
+    return any(isinstance(part, exp.NullSafeEQ) and _has_columns(part) for part in parts)
 
 
 def _has_columns(compared: exp.Expr) -> bool:

@@ -3,10 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
+from metasrv_frontend.core.results import QueryFailed
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import ViewText
-from tests.core.frontend.test_query_engine import ask, in_parts, oracle, query
+from tests.core.frontend.test_query_engine import SECOND_NS, START_NS, ask, in_parts, need_of_cpu, oracle, query
 from tests.questions import plain
 
 
@@ -63,6 +64,117 @@ def test_null_is_equal_to_null_only_in_the_key_that_says_so(rest: str) -> None:
     check(f"WITH few AS (SELECT ok, msg FROM cpu WHERE n > 30) SELECT count(*) FROM few a JOIN few b {rest}")
 
 
+@pytest.mark.parametrize(
+    "joined",
+    [
+        "{pairs} CROSS JOIN (SELECT max(n) AS most FROM few) c",
+        "{pairs} JOIN few c ON b.n < c.n",
+        "{pairs} JOIN few c ON (b.n IS NOT DISTINCT FROM c.n OR c.ok)",
+        "{pairs} JOIN few c ON c.n IS NOT DISTINCT FROM 40",
+        "{pairs} JOIN few c ON b.n IS NOT DISTINCT FROM c.n",
+        "few c, {pairs}",
+        "few c JOIN ({pairs}) ON b.n < c.n",
+    ],
+)
+def test_null_stays_equal_to_null_beside_a_join_without_keys(joined: str) -> None:
+    """The engine would lose the pairs in which both keys are null."""
+    joined = joined.format(pairs="few a JOIN few b ON a.msg IS NOT DISTINCT FROM b.msg")
+    check(f"WITH few AS (SELECT ok, msg, n FROM cpu WHERE n > 30) SELECT count(*) FROM {joined}")
+
+
 def test_a_page_that_is_sorted_further() -> None:
     """DataFusion 55 lost as many rows as the OFFSET says."""
     check("SELECT * FROM (SELECT ts, n FROM cpu ORDER BY ts LIMIT 10 OFFSET 3) ORDER BY ts, n")
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT * FROM (SELECT 'a' AS kind, count(*) AS c FROM cpu) WHERE kind = 'b'",
+        "SELECT * FROM (SELECT 'a' AS kind, count(*) FROM cpu UNION ALL SELECT 'b', max(n) FROM cpu) WHERE kind = 'b'",
+        "SELECT * FROM (SELECT host, count(*) FROM cpu GROUP BY 1 UNION ALL SELECT 'all', count(*) FROM cpu) "
+        "WHERE host = 'h1'",
+        "SELECT * FROM (SELECT 'a' AS kind, host, count(*) FROM cpu GROUP BY ROLLUP (host)) WHERE kind = 'b'",
+        "SELECT kind FROM (SELECT 'a' AS kind, count(*) FROM cpu) WHERE kind = 'b'",
+        "SELECT b.m FROM (SELECT count(*) AS c FROM cpu) a "
+        "FULL JOIN (SELECT min(host) AS m FROM cpu HAVING count(*) IS NULL) b ON a.c IS NULL WHERE b.m IS NOT NULL",
+        "SELECT count(*) FROM cpu HAVING (SELECT max(n) FROM cpu) > 99",
+        "SELECT count(*) FROM cpu WHERE 1 = 0",
+    ],
+)
+def test_a_total_that_a_condition_leaves_out_is_gone(sql: str) -> None:
+    """The engine would leave out the rows below it instead, and answer with a total of none."""
+    check(sql)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT count(*) FROM (SELECT * FROM cpu) WHERE host = 'h1' AND n > (SELECT avg(level) FROM \"Odd events\")",
+        'SELECT * FROM (SELECT host, count(*) FROM cpu GROUP BY 1), (SELECT max(level) FROM "Odd events") '
+        "WHERE host = 'h1'",
+    ],
+)
+def test_other_conditions_beside_a_total_still_choose_what_is_read(sql: str) -> None:
+    """Without the rule that moves them, all rows would be."""
+    assert need_of_cpu(sql).tags
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT t.host, dc, sum(n) FROM cpu JOIN ({top}) t ON cpu.host = t.host GROUP BY 1, 2 ORDER BY 1, 2 {way}",
+        "SELECT DISTINCT t.host, dc FROM ({top}) t, cpu ORDER BY 1, 2 {way}",
+        "SELECT one.host, dc FROM (SELECT DISTINCT host FROM cpu) one, cpu GROUP BY 1, 2 ORDER BY 1, 2 {way}",
+        "SELECT DISTINCT * FROM (SELECT host, unnest([2, 3, 1]) AS k FROM ({top})) ORDER BY 1, 2 {way}",
+        "SELECT host, host AS again, dc, count(*) FROM cpu GROUP BY 1, 2, 3 ORDER BY 1, 2, 3 {way}",
+    ],
+)
+@pytest.mark.parametrize("way", ["ASC", "DESC"])
+def test_all_sort_keys_count_behind_a_join_with_grouped_rows(sql: str, way: str) -> None:
+    """The engine would sort by the host alone. So the points of the busiest hosts came in any order."""
+    check(sql.format(top="SELECT host FROM cpu GROUP BY host ORDER BY sum(n) LIMIT 3", way=f"{way} LIMIT 1"))
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT n FROM cpu WHERE {late} AND v > (SELECT avg(v) FROM cpu WHERE {late})",
+        "SELECT host, sum(n) > (SELECT sum(n) AS total FROM cpu WHERE {late}) FROM cpu WHERE {late} GROUP BY 1",
+        'SELECT n FROM cpu WHERE {late} AND host = (SELECT min(host) FROM "Odd events")',
+    ],
+)
+def test_a_subquery_in_an_expression_reads_only_what_it_needs(sql: str) -> None:
+    """It had all rows and columns of all tables read."""
+    sql = sql.format(late="ts >= '2024-01-01 00:05:00'")
+    need = need_of_cpu(sql)
+    assert (need.from_ns, "msg" in need.columns) == (START_NS + 300 * SECOND_NS, False)
+    check(sql)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT n FROM cpu WHERE host = 'h1' AND n > (SELECT avg(n) FROM cpu WHERE host = 'h2')",
+        "SELECT n FROM cpu WHERE host = 'h1' AND v > (SELECT avg(v) FROM cpu WHERE n > (SELECT avg(n) FROM cpu))",
+        "SELECT sum(n) - (SELECT sum(n) FROM cpu) FROM cpu WHERE host = 'h1'",
+        "SELECT n FROM cpu WHERE host = 'h1' ORDER BY abs(v - (SELECT avg(v) FROM cpu)) LIMIT 1",
+        "SELECT (SELECT count(*) FROM cpu) AS rows FROM cpu LIMIT 1",
+    ],
+)
+def test_a_subquery_in_an_expression_gets_its_own_rows(sql: str) -> None:
+    """The query around it needs others."""
+    check(sql)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        """SELECT n FROM cpu WHERE (SELECT ts FROM "Odd events") = '2024-01-01 00:00:00'""",
+        'SELECT (SELECT level FROM "Odd events") FROM cpu LIMIT 1',
+    ],
+)
+def test_a_subquery_of_several_rows_is_no_value(sql: str) -> None:
+    """No condition or limit of the query around it leaves it only one."""
+    with pytest.raises(QueryFailed, match="more than one row"):
+        ask(sql)

@@ -2,7 +2,7 @@
 
 import functools
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import duckdb
@@ -18,7 +18,7 @@ from datanode_agent.engine.scanning import answer_of
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.ids import partition_of
 from groundwork.core.table import Column, ColumnRole, Schema, Table
-from metasrv_frontend.core.pushdown import Need, reads_of, regions_of_need
+from metasrv_frontend.core.pushdown import Need, Split, reads_of, regions_of_need
 from metasrv_frontend.core.results import SLICE_ROWS, Code, NoSuchTable, QueryFailed, records
 from metasrv_frontend.core.rows import padded, partitions_of_batch
 from metasrv_frontend.core.session import Session
@@ -133,6 +133,13 @@ def in_parts(sql: str, session: Session | None = None) -> pa.Table | None:
     needs, split, schema = engine.plan(asked)
     if not split.parts:
         return None
+    found = engine.run(asked, results_of_parts(asked, needs, split), split)
+    assert found.schema.equals(schema)
+    return found
+
+
+def results_of_parts(asked: Query, needs: Mapping[int, Need], split: Split) -> dict[int, list[list[pa.RecordBatch]]]:
+    """For each part, what each region computes."""
     data = {}
     for read in reads_of(asked.tables, needs, split):
         assert read.part is not None
@@ -140,9 +147,7 @@ def in_parts(sql: str, session: Session | None = None) -> pa.Table | None:
         assert [column.name for column in columns] == list(read.part.columns)
         regions = [rows.select(list(read.part.columns)) for [rows] in scan(read.table, read.need)]
         data[read.number] = [computed(read.fragment, rows) for rows in regions]
-    found = engine.run(asked, data, split)
-    assert found.schema.equals(schema)
-    return found
+    return data
 
 
 def computed(fragment: bytes, rows: pa.RecordBatch) -> list[pa.RecordBatch]:

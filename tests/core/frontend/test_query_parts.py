@@ -164,3 +164,15 @@ def test_a_panic_of_the_engine_is_told_as_what_it_is() -> None:
     with pytest.raises(QueryFailed, match="has a defect") as refused:
         ask(f"SELECT lpad(host, n * 0 + {-(1 << 63)}) FROM cpu")
     assert refused.value.code is Code.ENGINE_EXECUTE_QUERY
+
+
+@pytest.mark.parametrize("order", ["ok", "ok DESC", "n > 0 NULLS FIRST", "date_trunc('minute', ts)"])
+@pytest.mark.parametrize("key", ["host", "dc"])
+def test_last_values_are_of_one_row(key: str, order: str) -> None:
+    """Where several rows are the last, each column is taken from the same one."""
+    names = ["host", "dc", "ts", "v", "ok", "msg"]
+    lasts = ", ".join(f"last_value({name} ORDER BY {order}) AS last_{name}" for name in names)
+    found = in_parts(f"SELECT {lasts} FROM cpu GROUP BY {key}")
+    assert found is not None
+    rows = ask(f"SELECT {', '.join(names)} FROM cpu").to_pylist()
+    assert [row for row in found.rename_columns(names).to_pylist() if row not in rows] == []

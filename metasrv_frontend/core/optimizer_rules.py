@@ -1,0 +1,51 @@
+"""Rules of the engine's optimizer that change the answers of some queries. Which ones is read off the text of a plan.
+
+The first moves a condition without columns, such as `'total' = 'a'`, below a total. A total is an aggregate without
+groups: it has one row, also where there are no rows to count. So that row stays, though the condition is false.
+
+The second drops sort keys that it thinks the earlier ones decide. It thinks so wrongly where grouped rows are joined,
+and then grouped by one more key. Other queries need this rule, since it also drops a key that GROUP BY names twice.
+"""
+
+import re
+from collections.abc import Callable, Iterator
+
+MOVES_CONDITIONS, DROPS_KEYS = "push_down_filter", "eliminate_duplicated_expr"
+_GROUPS = ("Aggregate:", "Distinct:", "DistinctOn:")
+_SORTS = re.compile(r"Sort:|DistinctOn:")
+_REPEATS_ROWS = re.compile(r"\w+ Join:|Unnest:")
+_TOTAL = re.compile(r"Aggregate: groupBy=\[\[(?:\]|ROLLUP|CUBE|GROUPING SETS)")
+_CONDITION = re.compile(r"Filter:|\w+ Join:")
+_WITHOUT_COLUMNS = re.compile(r"EmptyRelation: rows=0|<subquery>")  # what is left of such a condition
+_UNREAD_TOTAL = "EmptyRelation: rows=1"  # what is left of a total whose values nobody reads
+
+
+def harmful_rules(written: str, optimized: Callable[[], str]) -> list[str]:
+    """Those that a plan must do without. `optimized` takes time, and is seldom called."""
+    groupings = [(step, above) for step, above in _steps(written) if step.startswith(_GROUPS)]
+    may_move = any(_TOTAL.match(step) and any(map(_CONDITION.match, above)) for step, above in groupings)
+    harms = {
+        MOVES_CONDITIONS: may_move and _may_have_moved(optimized()),
+        DROPS_KEYS: any(_is_joined_and_grouped(above) for _, above in groupings) and _SORTS.search(written),
+    }
+    return [rule for rule, is_harmful in harms.items() if is_harmful]
+
+
+def _may_have_moved(optimized: str) -> bool:
+    total = _TOTAL.search(optimized)
+    return _UNREAD_TOTAL in optimized or bool(total and _WITHOUT_COLUMNS.search(optimized, total.end()))
+
+
+def _is_joined_and_grouped(above: list[str]) -> bool:
+    topmost = next((at for at, step in enumerate(above) if step.startswith(_GROUPS)), len(above))
+    return any(map(_REPEATS_ROWS.match, above[topmost:]))
+
+
+def _steps(plan: str) -> Iterator[tuple[str, list[str]]]:
+    """Each line, and those of the steps above it. The subquery of an expression is a plan of its own."""
+    paths: list[list[str]] = [[]]  # by depth
+    for line in plan.splitlines():
+        step = line.lstrip()
+        depth = min((len(line) - len(step)) // 2, len(paths) - 1)
+        yield step, paths[depth]
+        paths[depth + 1 :] = [[] if step.startswith("Subquery:") else [*paths[depth], step]]

@@ -72,12 +72,13 @@ class NestedQueries:
         return self._select(self._values(source), source, self._random.choice(["", "", "DISTINCT "]))
 
     def _grouped(self, source: Rows) -> Rows:
-        keys = sorted(set(self._random.choices(source.columns, k=self._random.randint(0, 2))))
+        keys = self._random.choices(source.columns, k=self._random.randint(0, 2))
         aggregates = [self._aggregate(source) for _ in range(self._random.randint(1, 2))]
         label = [Value("'a'", "text")] if self._chance(0.2) else []
         sql, columns = self._select([*label, *keys, *aggregates], source)
         if keys:
-            groups = self._random.choice(["{}", "{}", "{}", "{}", "ROLLUP ({})", "CUBE ({})"])
+            sets = ["ROLLUP ({})", "CUBE ({})"] if len(set(keys)) == len(keys) else []  # the engine refuses the others
+            groups = self._random.choice(["{}"] * 4 + sets)
             sql += f" GROUP BY {groups.format(', '.join(key.sql for key in keys))}"
         if self._chance(0.2):
             sql += f" HAVING {self._comparison([*keys, Value('count(*)', 'whole')])}"

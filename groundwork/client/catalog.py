@@ -212,7 +212,7 @@ class CatalogClient:
             raise Unknown(f"{error}. {IN_STEPS}") from error
         gone = [table.table_id for table in tables]
         self._tell(self.cache.apply_event(routes_pb2.RoutesEvent(dropped_table_ids=gone)))
-        self._tell(self.cache.drop_left_over(name))  # what was made while the request was under way
+        self._tell(self.cache.drop_left_over(name, for_good=True))  # what was made while the request was under way
 
     async def create_view(
         self,
@@ -246,5 +246,6 @@ class CatalogClient:
         self._tell(self.cache.merge(reply.revision, [reply.table], reply.routes))
         self.leader_revision = reply.revision
         table = table_from_wire(reply.table)
-        self._tell(self.cache.drop_left_over(table.database))  # the answer to its drop may have overtaken this one
+        # The answer to the drop of its database may have overtaken this one.
+        self._tell(self.cache.drop_left_over(table.database, for_good=False))
         return table

@@ -113,13 +113,16 @@ class RouteCache:
         if self._names.get(name) == table.table_id and self._as_of[table.table_id] < revision:
             del self._names[name]
 
-    def drop_left_over(self, database: str) -> set[int]:
-        """Where that database is known to be gone, so are its tables of before; the ids of their regions."""
+    def drop_left_over(self, database: str, for_good: bool) -> set[int]:
+        """Where that database is known to be gone, so are its tables of before; the ids of their regions.
+
+        Only one's own drop says so `for_good`: after a start from backup, a new table may seem to be of before.
+        """
         revision, there = self._databases
         if database in there:
             return set()
         old = [t for t, table in self._tables.items() if table.database == database and self._as_of[t] < revision]
-        return set[int]().union(*map(self._drop, old))
+        return set[int]().union(*map(self._drop if for_good else self._forget, old))
 
     def reset_revision(self) -> None:
         """Accept snapshots of any revision again: every replica is behind what is held (a start from backup)."""
@@ -149,6 +152,9 @@ class RouteCache:
             self._gone[table_id] = None
         while len(self._gone) > GONE_MAX:
             del self._gone[next(iter(self._gone))]
+        return self._forget(table_id)
+
+    def _forget(self, table_id: int) -> set[int]:
         table = self._tables.pop(table_id, None)
         self._as_of.pop(table_id, None)
         if table is None:

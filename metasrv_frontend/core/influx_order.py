@@ -14,15 +14,15 @@ class Order(NamedTuple):
     down: bool
     rows: slice
 
-    def ties(self, table: Table, grouped_by: Sequence[str]) -> dict[str, str]:
+    def ties(self, table: Table) -> dict[str, str]:
         """The tags that order the rows of one time, each under a name of its own. Empty where all rows are wanted.
 
         Without them the engine orders such rows anew for each LIMIT, and pages repeat some rows and lack others.
         """
         if self.rows == slice(0, None):
             return {}
-        names = sorted(tag.name for tag in table.schema.tags if tag.name not in grouped_by)
-        return {f"_tie_{place}": quoted(name) for place, name in enumerate(names)}
+        names = sorted(tag.name for tag in table.schema.tags)
+        return {quoted(f"tie:{place}"): quoted(name) for place, name in enumerate(names)}
 
     def sorted(self, sql: str, keys: Sequence[str], names: Sequence[str], ties: Sequence[str]) -> str:
         """By series, then by time, then by `ties`, which are not in the result."""

@@ -157,7 +157,7 @@ class Selection:
         by = [quoted(tag) if quoted(tag) in of_tags else "''" for tag in tags]  # no row has it: it is empty in all
         of_series = [f"{of_tags.get(sql, sql)} AS {key}" for sql, key in zip(by, keys, strict=True)]
         order = order_of(words)
-        ties = {} if self._calls else order.ties(table, tags)
+        ties = {} if self._calls or tags else order.ties(table)  # with tags, each page is cut from the same rows
         what = ", ".join([*of_series, f"{shown} AS _time", *first, *(f"{sql} AS {tie}" for tie, sql in ties.items())])
         sql = f"SELECT {what} FROM {quoted(table.database)}.{quoted(table.name)} WHERE {condition}"  # noqa: S608 - all is quoted
         if grouped and (tags or step_ns):

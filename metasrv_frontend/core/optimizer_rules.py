@@ -4,7 +4,7 @@ The first moves a condition without columns, such as `'total' = 'a'`, below a to
 groups: it has one row, also where there are no rows to count. So that row stays, though the condition is false.
 
 The second drops sort keys that it thinks the earlier ones decide. It thinks so wrongly where grouped rows are joined,
-and then grouped by one more key. Other queries need this rule, since it also drops a key that GROUP BY names twice.
+and then grouped by one more key. But the rule must stay where GROUP BY names a key twice: else columns are mixed up.
 """
 
 import re
@@ -17,23 +17,37 @@ _REPEATS_ROWS = re.compile(r"\w+ Join:|Unnest:")
 _TOTAL = re.compile(r"Aggregate: groupBy=\[\[(?:\]|ROLLUP|CUBE|GROUPING SETS)")
 _CONDITION = re.compile(r"Filter:|\w+ Join:")
 _WITHOUT_COLUMNS = re.compile(r"EmptyRelation: rows=0|<subquery>")  # what is left of such a condition
-_UNREAD_TOTAL = "EmptyRelation: rows=1"  # what is left of a total whose values nobody reads
+_NEXT_STEP = re.compile(r"\n(?=(?:  )+[A-Z])")  # a text or a name may have several lines, too
 
 
-def harmful_rules(written: str, optimized: Callable[[], str]) -> list[str]:
-    """Those that a plan must do without. `optimized` takes time, and is seldom called."""
+def harmful_rules(written: str, optimized: Callable[[], str | None]) -> list[str]:
+    """Those that a plan must do without.
+
+    `optimized` takes time, and is seldom called. It keeps the totals whose values nobody reads; None where it fails.
+    """
     groupings = [(step, above) for step, above in _steps(written) if step.startswith(_GROUPS)]
     may_move = any(_TOTAL.match(step) and any(map(_CONDITION.match, above)) for step, above in groupings)
+    may_drop = _SORTS.search(written) and any(_is_joined_and_grouped(above) for _, above in groupings)
     harms = {
         MOVES_CONDITIONS: may_move and _may_have_moved(optimized()),
-        DROPS_KEYS: any(_is_joined_and_grouped(above) for _, above in groupings) and _SORTS.search(written),
+        DROPS_KEYS: may_drop and not any(_has_a_key_twice(step) for step, _ in groupings),
     }
     return [rule for rule, is_harmful in harms.items() if is_harmful]
 
 
-def _may_have_moved(optimized: str) -> bool:
+def _may_have_moved(optimized: str | None) -> bool:
+    if optimized is None:
+        return True
     total = _TOTAL.search(optimized)
-    return _UNREAD_TOTAL in optimized or bool(total and _WITHOUT_COLUMNS.search(optimized, total.end()))
+    return bool(total and _WITHOUT_COLUMNS.search(optimized, total.end()))
+
+
+def _has_a_key_twice(grouping: str) -> bool:
+    keys, depth = list[str](), 0
+    for part in grouping.partition("groupBy=[[")[2].partition("]], aggr=")[0].split(", "):
+        keys.append(keys.pop() + part if depth else part)  # within brackets, a comma parts arguments
+        depth += part.count("(") - part.count(")")
+    return len(set(keys)) < len(keys)
 
 
 def _is_joined_and_grouped(above: list[str]) -> bool:
@@ -44,7 +58,7 @@ def _is_joined_and_grouped(above: list[str]) -> bool:
 def _steps(plan: str) -> Iterator[tuple[str, list[str]]]:
     """Each line, and those of the steps above it. The subquery of an expression is a plan of its own."""
     paths: list[list[str]] = [[]]  # by depth
-    for line in plan.splitlines():
+    for line in _NEXT_STEP.split(plan):
         step = line.lstrip()
         depth = min((len(line) - len(step)) // 2, len(paths) - 1)
         yield step, paths[depth]

@@ -71,7 +71,7 @@ class QueryEngine:
         """What the query needs, and the columns of its result. Raises QueryFailed, NoSuchTable."""
         try:
             session = self._session(query, {})
-            frame = self._frame(session, query.sql)
+            frame = self._frame(session, query)
             plan = frame.optimized_logical_plan()
             needs = needs_of_plan(plan, query.tables, query.session.database, lambda: self._as_joins(plan, query))
             explains = plan.display().startswith(("Explain", "Analyze"))
@@ -117,26 +117,26 @@ class QueryEngine:
             raise _typed(error, query.session) from error
 
     def _whole(self, query: Query, data: Regions) -> DataFrame:
-        return self._frame(self._session(query, data), query.sql)
+        return self._frame(self._session(query, data), query)
 
-    def _frame(self, session: SessionContext, sql: str) -> DataFrame:
+    def _frame(self, session: SessionContext, query: Query) -> DataFrame:
         """Without the rules of the optimizer that would change its answer."""
-        frame = session.sql_with_options(sql, self._options)
-        written = frame.logical_plan().display_indent()
-        harmful = harmful_rules(written, lambda: frame.optimized_logical_plan().display_indent())
+        frame = session.sql_with_options(query.sql, self._options)
+        written = frame.logical_plan()
+        harmful = harmful_rules(written.display_indent(), lambda: self._with_all_totals(written, query))
         for rule in harmful:
             session.remove_optimizer_rule(rule)
-        return session.sql_with_options(sql, self._options) if harmful else frame
+        return session.sql_with_options(query.sql, self._options) if harmful else frame
+
+    def _with_all_totals(self, plan: LogicalPlan, query: Query) -> str | None:
+        optimized = _optimized_without("optimize_projections", plan, self._context(zone=query.session.zone))
+        return None if optimized is None else optimized.display_indent()
 
     def _as_joins(self, plan: LogicalPlan, query: Query) -> LogicalPlan | None:
-        """It is only looked at, for what its subqueries read. None where the engine cannot make joins of them."""
-        session = self._context(query.session.database, query.session.zone)
+        """With its subqueries as joins, where the engine can do that. No outer condition gets into them."""
+        session = self._context(zone=query.session.zone)
         session.sql("SET datafusion.optimizer.enable_physical_uncorrelated_scalar_subquery = false")
-        session.remove_optimizer_rule(MOVES_CONDITIONS)  # an outer one would get into the subquery
-        try:
-            return session.create_dataframe_from_logical_plan(plan).optimized_logical_plan()
-        except Exception:  # noqa: BLE001 - the engine's errors have no class of their own
-            return None
+        return _optimized_without(MOVES_CONDITIONS, plan, session)
 
     def _finishing(self, query: Query, data: Regions, parts: Split) -> DataFrame:
         """The rest of a query, over the results of its parts."""
@@ -225,6 +225,17 @@ class QueryEngine:
             frame = session.sql_with_options(view.sql, self._options)
             session.register_view(f"{quoted(view.database)}.{quoted(view.name)}", frame)
         return session
+
+
+def _optimized_without(rule: str, plan: LogicalPlan, session: SessionContext) -> LogicalPlan | None:
+    """A plan that is only looked at. None where the engine fails at it, which is no reason to refuse the query."""
+    session.remove_optimizer_rule(rule)
+    try:
+        return session.create_dataframe_from_logical_plan(plan).optimized_logical_plan()
+    except BaseException as error:
+        if not _is_the_engines(error):
+            raise
+        return None
 
 
 def _keep_expired_apart(session: SessionContext, tables: Sequence[Table], now_ms: int) -> None:

@@ -98,6 +98,8 @@ def test_a_page_that_is_sorted_further() -> None:
         "SELECT kind FROM (SELECT 'a' AS kind, count(*) FROM cpu) WHERE kind = 'b'",
         "SELECT b.m FROM (SELECT count(*) AS c FROM cpu) a "
         "FULL JOIN (SELECT min(host) AS m FROM cpu HAVING count(*) IS NULL) b ON a.c IS NULL WHERE b.m IS NOT NULL",
+        "SELECT * FROM (SELECT host, count(*) FROM cpu WHERE msg <> 'two\nlines' GROUP BY 1 "
+        "UNION ALL SELECT 'all', count(*) FROM cpu) WHERE host = 'h1'",
         "SELECT count(*) FROM cpu HAVING (SELECT max(n) FROM cpu) > 99",
         "SELECT count(*) FROM cpu WHERE 1 = 0",
     ],
@@ -113,6 +115,7 @@ def test_a_total_that_a_condition_leaves_out_is_gone(sql: str) -> None:
         "SELECT count(*) FROM (SELECT * FROM cpu) WHERE host = 'h1' AND n > (SELECT avg(level) FROM \"Odd events\")",
         'SELECT * FROM (SELECT host, count(*) FROM cpu GROUP BY 1), (SELECT max(level) FROM "Odd events") '
         "WHERE host = 'h1'",
+        """SELECT n FROM cpu, (SELECT avg(level) a FROM "Odd events"), (SELECT 2 k) WHERE host = 'h1' AND n > a * k""",
     ],
 )
 def test_other_conditions_beside_a_total_still_choose_what_is_read(sql: str) -> None:
@@ -178,3 +181,10 @@ def test_a_subquery_of_several_rows_is_no_value(sql: str) -> None:
     """No condition or limit of the query around it leaves it only one."""
     with pytest.raises(QueryFailed, match="more than one row"):
         ask(sql)
+
+
+@pytest.mark.parametrize("key", ["t.host", "substr(t.host, 1, 2)"])
+def test_a_key_may_be_named_twice_behind_a_join_with_grouped_rows(key: str) -> None:
+    """Without the rule that drops one of them, the next column would get its values."""
+    joined = "cpu JOIN (SELECT DISTINCT host FROM cpu) t ON cpu.host > t.host"
+    check(f"SELECT {key} AS a, {key} AS b, cpu.host AS c FROM {joined} GROUP BY 1, 2, 3 ORDER BY 3, 1 LIMIT 3")

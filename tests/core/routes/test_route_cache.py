@@ -190,3 +190,16 @@ def test_renamed_tables_exchange_their_names() -> None:
         assert _names(cache) == {"cpu": 2, "gpu": 1, "tmp": 3}, order
     cache.apply_event(_event(7, dropped_table_ids=[1]))
     assert _names(cache) == {"cpu": 2, "tmp": 3}
+
+
+def test_a_table_that_only_seems_to_be_of_a_dropped_database_comes_back() -> None:
+    """After a start from backup, revisions are lower than those that are held."""
+    cache, table = RouteCache(), _table(1)
+    table.database = "factory"
+    cache.put_databases(900, BOTH[1:])
+    cache.merge(7, [table])
+    cache.drop_left_over("factory", for_good=False)
+    assert not cache.tables()
+    cache.reset_revision()
+    cache.apply_event(_event(8, snapshot=True, tables=[table], databases=BOTH))
+    assert _names(cache) == {"cpu": 1}

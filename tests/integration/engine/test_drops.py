@@ -273,7 +273,7 @@ async def test_one_wrong_listing_leaves_no_file_of_a_dropped_region(bucket: Buck
 
 @pytest.mark.parametrize(("failures", "graces"), [(1, 4), (1_000, ORPHAN_GRACES + 3)])
 async def test_a_failed_read_of_its_marker_is_repeated(bucket: Bucket, failures: int, graces: int) -> None:
-    """After a restart the node took it for that of another at once. Now it does so only while it cannot read it."""
+    """After a restart and one failed read, the node waited as long as for a drop of another node."""
     failed = list[str]()
 
     async def gate(operation: str, key: str, when: str) -> None:

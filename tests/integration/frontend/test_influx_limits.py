@@ -91,7 +91,9 @@ async def test_pages_have_each_row_once(tmp_path: Path) -> None:
         for asked, wanted in [
             ("n FROM m", range(100)),
             ("n, host FROM m ORDER BY time DESC", range(99, -1, -1)),
-            ("n AS host FROM m GROUP BY dc", range(100)),
+            ("n AS host FROM m", range(100)),
         ]:
             pages = [await ask(w, f"SELECT {asked} LIMIT 15 OFFSET {offset}") for offset in range(0, 100, 15)]
             assert [row[1] for (page,) in pages for row in page["values"]] == [*wanted], asked
+        pages = [await ask(w, f"SELECT n FROM m GROUP BY dc LIMIT 15 OFFSET {offset}") for offset in range(0, 100, 15)]
+        assert sorted(row[1] for (page,) in pages for row in page["values"]) == [*range(100)]

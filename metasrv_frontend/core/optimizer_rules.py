@@ -5,18 +5,24 @@ groups: it has one row, also where there are no rows to count. So that row stays
 
 The second drops sort keys that it thinks the earlier ones decide. It thinks so wrongly where grouped rows are joined,
 and then grouped by one more key. But the rule must stay where GROUP BY names a key twice: else columns are mixed up.
+
+The third puts joins into another order. It may lose a key that is computed from two tables, as in
+`b.ts = a.ts - p.back`. Other queries need this rule for tables between commas.
 """
 
 import re
 from collections.abc import Callable, Iterator
 
-MOVES_CONDITIONS, DROPS_KEYS = "push_down_filter", "eliminate_duplicated_expr"
+MOVES_CONDITIONS, DROPS_KEYS, ORDERS_JOINS = "push_down_filter", "eliminate_duplicated_expr", "eliminate_cross_join"
 _GROUPS = ("Aggregate:", "Distinct:", "DistinctOn:")
 _SORTS = re.compile(r"Sort:|DistinctOn:")
 _REPEATS_ROWS = re.compile(r"\w+ Join:|Unnest:")
 _TOTAL = re.compile(r"Aggregate: groupBy=\[\[(?:\]|ROLLUP|CUBE|GROUPING SETS)")
 _CONDITION = re.compile(r"Filter:|\w+ Join:")
 _WITHOUT_COLUMNS = re.compile(r"EmptyRelation: rows=0|<subquery>")  # what is left of such a condition
+_INNER_JOIN = ("Inner Join:", "Cross Join:")
+_EQUAL = re.compile(r" = | IS NOT DISTINCT FROM ")
+_PLAIN_KEY = re.compile(r'(?:"[^"]*"|[^\s"])+ (?:=|IS NOT DISTINCT FROM) (?:"[^"]*"|[^\s"])+')
 _NEXT_STEP = re.compile(r"\n(?=(?:  )+[A-Z])")  # a text or a name may have several lines, too
 
 
@@ -25,12 +31,14 @@ def harmful_rules(written: str, optimized: Callable[[], str | None]) -> list[str
 
     `optimized` takes time, and is seldom called. It keeps the totals whose values nobody reads; None where it fails.
     """
-    groupings = [(step, above) for step, above in _steps(written) if step.startswith(_GROUPS)]
+    steps = list(_steps(written))
+    groupings = [(step, above) for step, above in steps if step.startswith(_GROUPS)]
     may_move = any(_TOTAL.match(step) and any(map(_CONDITION.match, above)) for step, above in groupings)
     may_drop = _SORTS.search(written) and any(_is_joined_and_grouped(above) for _, above in groupings)
     harms = {
         MOVES_CONDITIONS: may_move and _may_have_moved(optimized()),
         DROPS_KEYS: may_drop and not any(_has_a_key_twice(step) for step, _ in groupings),
+        ORDERS_JOINS: any(step.startswith(_INNER_JOIN) and _has_computed_key(above) for step, above in steps),
     }
     return [rule for rule, is_harmful in harms.items() if is_harmful]
 
@@ -53,6 +61,12 @@ def _has_a_key_twice(grouping: str) -> bool:
 def _is_joined_and_grouped(above: list[str]) -> bool:
     topmost = next((at for at, step in enumerate(above) if step.startswith(_GROUPS)), len(above))
     return any(map(_REPEATS_ROWS.match, above[topmost:]))
+
+
+def _has_computed_key(steps: list[str]) -> bool:
+    joins = (step.partition("Filter: ")[2] for step in steps if step.startswith(_INNER_JOIN))
+    conditions = (part for join in joins for part in join.split(" AND "))
+    return any(_EQUAL.search(part) and not _PLAIN_KEY.fullmatch(part) for part in conditions)
 
 
 def _steps(plan: str) -> Iterator[tuple[str, list[str]]]:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from groundwork.core.arrow import arrow_schema, in_zone
 from groundwork.core.table import DATABASE, Table
-from metasrv_frontend.core.optimizer_rules import DROPS_KEYS, MOVES_CONDITIONS, harmful_rules
+from metasrv_frontend.core.optimizer_rules import DROPS_KEYS, MOVES_CONDITIONS, ORDERS_JOINS, harmful_rules
 from metasrv_frontend.core.pushdown import TIME_MIN, Planned, Split, needs_of_plan
 from metasrv_frontend.core.results import (
     Code,
@@ -141,7 +141,7 @@ class QueryEngine:
     def _finishing(self, query: Query, data: Regions, parts: Split) -> DataFrame:
         """The rest of a query, over the results of its parts."""
         session = self._context(zone=query.session.zone)
-        for rule in (MOVES_CONDITIONS, DROPS_KEYS):  # the plan has had them already, unless they do harm
+        for rule in (MOVES_CONDITIONS, DROPS_KEYS, ORDERS_JOINS):  # the plan has had them, unless they do harm
             session.remove_optimizer_rule(rule)
         register(session, parts.parts, [data.get(number, ()) for number in range(len(parts.parts))])
         frame = frame_of(session, parts.rest)

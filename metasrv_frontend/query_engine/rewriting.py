@@ -9,6 +9,7 @@ from metasrv_frontend.core.postgres.computing import with_usual_arithmetic
 from metasrv_frontend.core.postgres.expression_types import Relations
 from metasrv_frontend.core.postgres.quoted_numbers import with_plain_numbers
 from metasrv_frontend.core.session import UTC
+from metasrv_frontend.core.sql.assumed import with_nothing_assumed
 from metasrv_frontend.core.sql.decimal_bounds import with_exact_numbers
 from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.core.sql.meanings import with_usual_meanings
@@ -38,7 +39,8 @@ def for_the_engine(query: Query, views: Sequence[Table] = ()) -> Query:
         sql = with_days_as_written(sql, query.tables, (view.sql for view in query.views))
         sql = with_exact_numbers(sql, query.tables)
         sql = with_moments_at_zones(sql, query.session.zone)
-        return sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
+        sql = sql if query.session.zone == UTC else with_times_of_the_zone(sql, kinds)
+        return with_nothing_assumed(sql)  # last: it hides the types of some columns from the others
 
     try:
         return replace(query, sql=exact(query.sql), views=tuple(v._replace(sql=exact(v.sql)) for v in query.views))

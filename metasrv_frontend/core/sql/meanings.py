@@ -138,8 +138,15 @@ def _joins_by_equal(select: exp.Select) -> bool:
     """Whether it may have a key to join by, in which null is not equal to null."""
     joins = select.args.get("joins") or []
     return any(join.args.get("using") or join.method for join in joins) or (
-        bool(joins) and any(map(_has_columns, select.find_all(exp.EQ)))
+        bool(joins) and any(map(_has_columns, _equalities(select)))
     )
+
+
+def _equalities(select: exp.Select) -> Iterator[exp.EQ]:
+    """Its own, and those in a WHERE of other queries, which the engine may move into it."""
+    yield from select.find_all(exp.EQ)
+    if select.parent:
+        yield from (one for where in select.root().find_all(exp.Where) for one in where.find_all(exp.EQ))
 
 
 def _lacks_keys(select: exp.Select) -> bool:

@@ -39,6 +39,13 @@ class _Placing(BoundedParser):
     def _parse_function(self, *given: Any, **named: Any) -> Any:
         return self._placed("call", self._curr, super()._parse_function(*given, **named))
 
+    def _parse_order(self, *given: Any, **named: Any) -> Any:
+        first, found = self._curr, super()._parse_order(*given, **named)
+        return self._placed("clause", first, found) if isinstance(found, exp.Order) else found
+
+    def _parse_ordered(self, *given: Any, **named: Any) -> Any:
+        return self._placed("key", self._curr, super()._parse_ordered(*given, **named))
+
     def _placed(self, key: str, first: Token, found: exp.Expr | None) -> exp.Expr | None:
         """Of what was just read, from this word on."""
         if found is not None:

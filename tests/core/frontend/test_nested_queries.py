@@ -15,11 +15,13 @@ from metasrv_frontend.core.sql.errors import Unsupported
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from tests.core.frontend.test_query_engine import CPU, ROWS, SECOND_NS, START_NS, query, results_of_parts, scan
+from tests.dashboard_queries import DashboardQueries
 from tests.nested_queries import NestedQueries
 from tests.questions import Answer, plain
 
 QUERIES = 500  # of one test
 _SORTED = re.compile(r"ORDER BY [^()]*$")
+_FIRST_OR_LAST = re.compile(r"\b(first|last)_value(?=\([\w.]+ ORDER BY)")  # as aggregates
 FIELDS: dict[str, list[Any]] = {
     "v": [0.5, 1.0, 2.0, -1.5], "n": [0, 1, 2, 3, -1], "big": [0], "ok": [True, False], "msg": ["a", "b", "x"]
 }  # fmt: skip
@@ -43,6 +45,11 @@ def rows_of(table: pa.Table, sql: str) -> Answer:
     return plain(table.append_column("place", pa.array(range(table.num_rows), pa.int64())))
 
 
+def for_duckdb(sql: str) -> str:
+    """With its names for some functions."""
+    return _FIRST_OR_LAST.sub(r"\1", sql).replace("date_bin", "time_bucket")
+
+
 def answers(sql: str) -> list[Answer]:
     """Over the rows that its plan needs, and in parts where it has those. Raises QueryFailed, Unsupported."""
     engine, asked = QueryEngine(256 << 20), for_the_engine(query(sql))
@@ -55,8 +62,9 @@ def answers(sql: str) -> list[Answer]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(0, 8 * QUERIES, QUERIES))
-def test_any_nested_query(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("first", range(0, 4 * QUERIES, QUERIES))
+@pytest.mark.parametrize("queries", [NestedQueries, DashboardQueries])
+def test_any_nested_query(queries: type[NestedQueries], first: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such queries showed that the engine kept totals which a condition left out, and lost pairs of nulls in joins."""
     monkeypatch.setitem(ROWS, "cpu", few_rows())
     answered, wrong = 0, []
@@ -64,13 +72,13 @@ def test_any_nested_query(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
         other.from_arrow(pa.Table.from_batches([ROWS["cpu"]])).create("cpu")
         other.execute("PRAGMA disable_optimizer")  # it would move the condition of a join below a LIMIT
         for seed in range(first, first + QUERIES):
-            sql = NestedQueries(seed).one()
+            sql = queries(seed).one()
             try:
                 found = answers(sql)
             except (QueryFailed, Unsupported):
                 continue
             answered += 1
-            right = rows_of(other.sql(sql).to_arrow_table(), sql)
+            right = rows_of(other.sql(for_duckdb(sql)).to_arrow_table(), sql)
             wrong += [(seed, sql)] if any(one != right for one in found) else []
     assert not wrong
     assert answered > 0.9 * QUERIES

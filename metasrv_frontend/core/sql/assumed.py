@@ -1,0 +1,102 @@
+"""The engine leaves out work where it thinks that rows are sorted already, or that it knows their sum.
+
+No setting keeps it from that. Where it would be wrong, the query is written so that it cannot tell.
+"""
+
+import re
+from collections.abc import Iterator
+
+from sqlglot import exp
+
+from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
+
+_WINDOW = re.compile(r"\bover\b", re.IGNORECASE)
+_RISES = re.compile(r"\b(?:count|min|max|sum)\s*+\(", re.IGNORECASE)
+_SELECT = re.compile(r"\bselect\b", re.IGNORECASE)
+_JOINED_OR_ADDED = re.compile(r"\b(?:join|sum|group|order)\b", re.IGNORECASE)
+
+
+def with_nothing_assumed(sql: str) -> str:
+    """The same query. One that cannot be parsed stays as it is."""
+    is_nested = len(_SELECT.findall(sql)) > 1 and _JOINED_OR_ADDED.search(sql)
+    if not ((is_nested or (_WINDOW.search(sql) and _RISES.search(sql))) and (tree := tree_of(sql))):
+        return sql
+    changes = [*_added_constants(tree), *_rising_windows(tree)]
+    if tree.find(exp.Join):
+        named = {one.alias.lower(): one for one in tree.find_all(exp.CTE)}
+        for select in tree.find_all(exp.Select):
+            if any(map(select.args.get, ("group", "order", "distinct"))):
+                below = _below(select, named)
+                changes += [*_sort_keys(select, below), *_needless_orders(select, below, named)]
+    return changed(sql, changes)
+
+
+def _below(select: exp.Select, named: dict[str, exp.CTE]) -> list[exp.Expr]:
+    """All that gives it rows, also through the queries of WITH."""
+    found, unread = list[exp.Expr](), dict(named)
+    sources = [select.args.get("from_"), *(select.args.get("joins") or ())]
+    while sources:
+        parts = list(source.walk()) if (source := sources.pop()) else []
+        found += parts
+        sources += [unread.pop(part.name.lower(), None) for part in parts if isinstance(part, exp.Table)]
+    return found
+
+
+def _count(parts: list[exp.Expr], *kinds: type[exp.Expr]) -> int:
+    return sum(isinstance(part, kinds) for part in parts)
+
+
+def _sort_keys(select: exp.Select, below: list[exp.Expr]) -> Iterator[Change]:
+    """The engine takes a join of two sorted sides for sorted by the keys of one, then by those of the other.
+
+    So a key comes first that is always true, though the engine cannot know that.
+    """
+    order = select.args.get("order")
+    if not order or len(order.expressions) < 2 or select.args.get("distinct"):
+        return
+    if _count(below, exp.Join) and _count(below, exp.Order, exp.Window) > 1:
+        start = order.expressions[0].meta["key"][0]
+        yield start, start, " random() < 2, "
+
+
+def _needless_orders(select: exp.Select, below: list[exp.Expr], named: dict[str, exp.CTE]) -> Iterator[Change]:
+    """It also ends groups too early then. So a joined subquery loses its ORDER BY, unless that chooses its rows."""
+    if not select.args.get("joins") or _has_first_rows(select) or _count(below, exp.Order, exp.Window) < 2:
+        return
+    for source in (clause.this for clause in (select.args.get("from_"), *select.args["joins"]) if clause):
+        query = named.get(source.name.lower(), source).this  # of a stored table, its name
+        uses = sum(table.name.lower() == source.name.lower() for table in select.root().find_all(exp.Table))
+        if not (isinstance(query, exp.Select) and query.args.get("order") and uses < 2):
+            continue
+        if not (query.args.get("limit") or query.args.get("offset") or _has_first_rows(query)):
+            start, stop = query.args["order"].meta["clause"]
+            yield start, stop, " "
+
+
+def _has_first_rows(select: exp.Select) -> bool:
+    distinct = select.args.get("distinct")
+    return bool(distinct and distinct.args.get("on"))
+
+
+def _rising_windows(tree: exp.Expr) -> Iterator[Change]:
+    """The engine takes these for sorted, though they may begin anew in each partition, fall, or have nulls first."""
+    for window in tree.find_all(exp.Window):
+        call = window.this.this if isinstance(window.this, exp.Filter) else window.this
+        column = window.find_ancestor(exp.Alias, exp.Select)  # one without an alias would get another name
+        if isinstance(column, exp.Alias) and "call" in window.meta and _RISES.match(f"{call.name}("):
+            start, stop = window.meta["call"]
+            yield from ((start, start, " nullif("), (stop, stop, ", NULL) "))
+
+
+def _added_constants(tree: exp.Expr) -> Iterator[Change]:
+    """The engine adds up a constant column beforehand, and keeps that sum though a join drops or repeats rows."""
+    sums = [call for call in tree.find_all(exp.Anonymous) if call.name.lower() == "sum"]
+    totals = [call for call in sums if call.parent_select and not call.parent_select.args.get("group")]
+    added = {column.name.lower() for call in totals for column in call.find_all(exp.Column)}
+    for column in tree.find_all(exp.Alias):
+        select, value = column.parent, column.this
+        if not (isinstance(select, exp.Select) and column.alias.lower() in added and "place" in value.meta):
+            continue
+        if not select.args.get("group") and not value.find(exp.Column, exp.Anonymous, exp.Select, exp.Null):
+            start, stop = value.meta["place"]
+            yield from ((start, start, " (SELECT "), (stop, stop, ") "))

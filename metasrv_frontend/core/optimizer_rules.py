@@ -22,7 +22,9 @@ _CONDITION = re.compile(r"Filter:|\w+ Join:")
 _WITHOUT_COLUMNS = re.compile(r"EmptyRelation: rows=0|<subquery>")  # what is left of such a condition
 _INNER_JOIN = ("Inner Join:", "Cross Join:")
 _EQUAL = re.compile(r" = | IS NOT DISTINCT FROM ")
-_PLAIN_KEY = re.compile(r'(?:"[^"]*"|[^\s"])+ (?:=|IS NOT DISTINCT FROM) (?:"[^"]*"|[^\s"])+')
+_TEXT = re.compile(r'"[^"]*"(?=\))')
+_NO_NAME = re.compile(r"\w+\(|\bAS \w+|\b(?:AND|OR|NOT|IS|DISTINCT|FROM|NULL|IN|CASE|WHEN|THEN|ELSE|END)\b")
+_NAME = re.compile(r"\b[^\W\d][\w.]*")
 _NEXT_STEP = re.compile(r"\n(?=(?:  )+[A-Z])")  # a text or a name may have several lines, too
 
 
@@ -65,8 +67,20 @@ def _is_joined_and_grouped(above: list[str]) -> bool:
 
 def _has_computed_key(steps: list[str]) -> bool:
     joins = (step.partition("Filter: ")[2] for step in steps if step.startswith(_INNER_JOIN))
-    conditions = (part for join in joins for part in join.split(" AND "))
-    return any(_EQUAL.search(part) and not _PLAIN_KEY.fullmatch(part) for part in conditions)
+    return any(_EQUAL.search(part) and len(_tables(part)) > 2 for join in joins for part in _conditions(join))
+
+
+def _conditions(join: str) -> list[str]:
+    """Those between its outermost ANDs; all in one where these cannot be told from others."""
+    parts = _TEXT.sub("", join).split(" AND ")
+    is_plain = not re.search(r"\b(?:CASE|BETWEEN) ", join) and all(p.count("(") == p.count(")") for p in parts)
+    return parts if is_plain else [" AND ".join(parts)]
+
+
+def _tables(condition: str) -> set[str]:
+    """Those that it names. A column without a table's name counts as a table of its own."""
+    names = _NAME.findall(_NO_NAME.sub(" ", condition))
+    return {name.rpartition(".")[0] or name for name in names}
 
 
 def _steps(plan: str) -> Iterator[tuple[str, list[str]]]:

@@ -83,20 +83,36 @@ def _rising_windows(tree: exp.Expr) -> Iterator[Change]:
     for window in tree.find_all(exp.Window):
         call = window.this.this if isinstance(window.this, exp.Filter) else window.this
         column = window.find_ancestor(exp.Alias, exp.Select)  # one without an alias would get another name
-        if isinstance(column, exp.Alias) and "call" in window.meta and _RISES.match(f"{call.name}("):
+        if not isinstance(column, exp.Alias) or _must_match_a_key(column.parent):
+            continue
+        if "call" in window.meta and _RISES.match(f"{call.name}("):
             start, stop = window.meta["call"]
             yield from ((start, start, " nullif("), (stop, stop, ", NULL) "))
+
+
+def _must_match_a_key(select: exp.Expr | None) -> bool:
+    """With DISTINCT, the engine looks for a window of ORDER BY or ON among the columns, as it is written."""
+    if not (select and select.args.get("distinct")):
+        return False
+    return any(keys and keys.find(exp.Window) for keys in map(select.args.get, ("distinct", "order")))
 
 
 def _added_constants(tree: exp.Expr) -> Iterator[Change]:
     """The engine adds up a constant column beforehand, and keeps that sum though a join drops or repeats rows."""
     sums = [call for call in tree.find_all(exp.Anonymous) if call.name.lower() == "sum"]
     totals = [call for call in sums if call.parent_select and not call.parent_select.args.get("group")]
-    added = {column.name.lower() for call in totals for column in call.find_all(exp.Column)}
-    for column in tree.find_all(exp.Alias):
-        select, value = column.parent, column.this
-        if not (isinstance(select, exp.Select) and column.alias.lower() in added and "place" in value.meta):
-            continue
-        if not select.args.get("group") and not value.find(exp.Column, exp.Anonymous, exp.Select, exp.Null):
-            start, stop = value.meta["place"]
+    constants = list(filter(_is_constant, tree.find_all(exp.Alias)))
+    names = {column.alias.lower() for column in constants}
+    arguments = ({column.name.lower() for column in call.find_all(exp.Column)} for call in totals)
+    added = {name for read in arguments if read <= names for name in read}  # others may narrow what is read
+    for column in constants:
+        if column.alias.lower() in added:
+            start, stop = column.this.meta["place"]
             yield from ((start, start, " (SELECT "), (stop, stop, ") "))
+
+
+def _is_constant(column: exp.Alias) -> bool:
+    select, value = column.parent, column.this
+    if not isinstance(select, exp.Select) or select.args.get("group") or "place" not in value.meta:
+        return False
+    return not value.find(exp.Column, exp.Anonymous, exp.Select, exp.Null)

@@ -146,7 +146,15 @@ def _equalities(select: exp.Select) -> Iterator[exp.EQ]:
     """Its own, and those in a WHERE of other queries, which the engine may move into it."""
     yield from select.find_all(exp.EQ)
     if select.parent:
-        yield from (one for where in select.root().find_all(exp.Where) for one in where.find_all(exp.EQ))
+        wheres = select.root().find_all(exp.Where)
+        yield from filter(_may_move, (one for where in wheres for one in where.find_all(exp.EQ)))
+
+
+def _may_move(equality: exp.EQ) -> bool:
+    """One between two tables stays where it is, unless they are joined by a key as well."""
+    joins = (equality.parent_select and equality.parent_select.args.get("joins")) or ()
+    has_key = any(join.args.get("on") or join.args.get("using") or join.method for join in joins)
+    return has_key or len({column.table.lower() for column in equality.find_all(exp.Column)} - {""}) < 2
 
 
 def _lacks_keys(select: exp.Select) -> bool:

@@ -2,8 +2,9 @@
 
 import pytest
 
+from metasrv_frontend.query_engine.rewriting import for_the_engine
 from tests.core.frontend.test_misplanned import check
-from tests.core.frontend.test_query_engine import ask
+from tests.core.frontend.test_query_engine import START_NS, ask, need_of_cpu, query
 from tests.questions import plain
 
 BUSIEST = "busiest AS (SELECT host, sum(n) AS total FROM cpu GROUP BY 1 ORDER BY total DESC LIMIT 3)"
@@ -17,6 +18,7 @@ MOVING = "count(*) OVER (PARTITION BY host ORDER BY ts ROWS 3 PRECEDING)"
         "CROSS JOIN (SELECT max(n) AS most FROM cpu) p JOIN cpu b ON b.host = a.host AND b.n = p.most - a.n",
         "JOIN (VALUES (1), (2)) p(k) ON a.n > k JOIN cpu b ON b.host = a.host AND b.n = a.n - k",
         "CROSS JOIN (VALUES (1), (2)) p(k) JOIN cpu b ON b.n = a.n - k WHERE b.host = a.host",
+        "CROSS JOIN (VALUES (1), (2)) p(k) JOIN cpu b ON b.host = a.host AND b.ok = (a.n > 0 AND k = 1)",
         ", (VALUES (1), (2)) p(k), cpu b WHERE b.host = a.host AND b.n = a.n - k",
     ],
 )
@@ -80,3 +82,37 @@ def test_null_is_not_equal_to_null_in_a_condition_around_a_join() -> None:
     """The engine would make it one more key of that join."""
     pairs = "SELECT a.msg AS one, b.msg AS other FROM cpu a JOIN cpu b ON a.dc IS NOT DISTINCT FROM b.dc"
     check(f"SELECT count(*) FROM ({pairs}) p WHERE one = other")
+
+
+@pytest.mark.parametrize("key", ["e.ts = date_trunc('minute', x.ts)", "e.n = x.n::int", "e.ts = x.ts + INTERVAL '1s'"])
+def test_a_key_of_one_table_leaves_the_order_of_joins_to_the_engine(key: str) -> None:
+    """Else tables between commas are a cross product, anywhere in the query."""
+    three = "SELECT a.ts, a.n FROM cpu a, cpu b, cpu c WHERE a.ts = c.ts AND b.ts = c.ts"
+    assert "Cross" not in str(plain(ask(f"EXPLAIN SELECT 1 FROM ({three}) x JOIN cpu e ON {key}")))
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT DISTINCT host, {0} AS c FROM cpu ORDER BY {0}, host",
+        "SELECT DISTINCT ON ({0}) {0} AS c FROM cpu ORDER BY c",
+    ],
+)
+def test_a_window_may_be_a_key_of_distinct(sql: str) -> None:
+    """The engine must find it among the columns."""
+    check(sql.format("sum(n) OVER (PARTITION BY host)"))
+
+
+def test_a_constant_beside_other_columns_of_a_sum_narrows_what_is_read() -> None:
+    """As a subquery, it would not."""
+    rows = "SELECT *, TIMESTAMP '2024-01-01 00:09:00' AS since FROM cpu"
+    sql = f"SELECT sum(extract(epoch FROM ts - since)) FROM ({rows}) WHERE ts > since"
+    assert need_of_cpu(for_the_engine(query(sql)).sql).from_ns > START_NS
+
+
+def test_a_condition_of_a_correlated_subquery_leaves_a_join_its_key() -> None:
+    """Else each row is compared with each other one."""
+    pairs = "SELECT a.ts FROM cpu a JOIN cpu b ON a.msg IS NOT DISTINCT FROM b.msg"
+    sql = f"SELECT count(*) FROM ({pairs}) p WHERE EXISTS (SELECT 1 FROM cpu c WHERE c.ts = p.ts)"
+    check(sql)
+    assert "NestedLoop" not in str(plain(ask(f"EXPLAIN {for_the_engine(query(sql)).sql}")))

@@ -120,7 +120,7 @@ class QueryEngine:
         return self._frame(self._session(query, data), query)
 
     def _frame(self, session: SessionContext, query: Query) -> DataFrame:
-        """Without the rules of the optimizer that would change its answer."""
+        """Plan the query without those rules of the optimizer that would change its answer."""
         frame = session.sql_with_options(query.sql, self._options)
         written = frame.logical_plan()
         harmful = harmful_rules(written.display_indent(), lambda: self._with_all_totals(written, query))
@@ -129,6 +129,7 @@ class QueryEngine:
         return session.sql_with_options(query.sql, self._options) if harmful else frame
 
     def _with_all_totals(self, plan: LogicalPlan, query: Query) -> str | None:
+        """The text of the optimized plan, with the totals whose values nobody reads still in it."""
         optimized = _optimized_without("optimize_projections", plan, self._context(zone=query.session.zone))
         return None if optimized is None else optimized.display_indent()
 

@@ -1,6 +1,6 @@
 """The engine leaves out work where it thinks that rows are sorted already, or that it knows their sum.
 
-No setting keeps it from that. Where it would be wrong, the query is written so that it cannot tell.
+No setting turns that off. Where it would be wrong, the query is rewritten so that the engine has to do the work.
 """
 
 import re
@@ -32,7 +32,7 @@ def with_nothing_assumed(sql: str) -> str:
 
 
 def _below(select: exp.Select, named: dict[str, exp.CTE]) -> list[exp.Expr]:
-    """All that gives it rows, also through the queries of WITH."""
+    """All parts of its FROM and its joins, and of the queries of WITH that these name."""
     found, unread = list[exp.Expr](), dict(named)
     sources = [select.args.get("from_"), *(select.args.get("joins") or ())]
     while sources:
@@ -47,9 +47,9 @@ def _count(parts: list[exp.Expr], *kinds: type[exp.Expr]) -> int:
 
 
 def _sort_keys(select: exp.Select, below: list[exp.Expr]) -> Iterator[Change]:
-    """The engine takes a join of two sorted sides for sorted by the keys of one, then by those of the other.
+    """The engine assumes that a join of two sorted sides is sorted by the keys of both, and skips the sort.
 
-    So a key comes first that is always true, though the engine cannot know that.
+    A new first key makes it sort. That key is always true, but the engine cannot know that.
     """
     order = select.args.get("order")
     if not order or len(order.expressions) < 2 or select.args.get("distinct"):
@@ -60,7 +60,7 @@ def _sort_keys(select: exp.Select, below: list[exp.Expr]) -> Iterator[Change]:
 
 
 def _needless_orders(select: exp.Select, below: list[exp.Expr], named: dict[str, exp.CTE]) -> Iterator[Change]:
-    """It also ends groups too early then. So a joined subquery loses its ORDER BY, unless that chooses its rows."""
+    """Drop the ORDER BY of a joined subquery, unless it chooses rows. Else the engine may end groups too early."""
     if not select.args.get("joins") or _has_first_rows(select) or _count(below, exp.Order, exp.Window) < 2:
         return
     for source in (clause.this for clause in (select.args.get("from_"), *select.args["joins"]) if clause):
@@ -79,7 +79,7 @@ def _has_first_rows(select: exp.Select) -> bool:
 
 
 def _rising_windows(tree: exp.Expr) -> Iterator[Change]:
-    """The engine takes these for sorted, though they may begin anew in each partition, fall, or have nulls first."""
+    """The engine assumes that a running count, sum, min or max is sorted. `nullif` hides it, and changes no value."""
     for window in tree.find_all(exp.Window):
         call = window.this.this if isinstance(window.this, exp.Filter) else window.this
         column = window.find_ancestor(exp.Alias, exp.Select)  # one without an alias would get another name
@@ -98,13 +98,16 @@ def _must_match_a_key(select: exp.Expr | None) -> bool:
 
 
 def _added_constants(tree: exp.Expr) -> Iterator[Change]:
-    """The engine adds up a constant column beforehand, and keeps that sum though a join drops or repeats rows."""
+    """The engine adds up a constant column beforehand, and keeps that sum though a join drops or repeats rows.
+
+    A subquery in the constant's place keeps it from that.
+    """
     sums = [call for call in tree.find_all(exp.Anonymous) if call.name.lower() == "sum"]
     totals = [call for call in sums if call.parent_select and not call.parent_select.args.get("group")]
     constants = list(filter(_is_constant, tree.find_all(exp.Alias)))
     names = {column.alias.lower() for column in constants}
     arguments = ({column.name.lower() for column in call.find_all(exp.Column)} for call in totals)
-    added = {name for read in arguments if read <= names for name in read}  # others may narrow what is read
+    added = {name for read in arguments if read <= names for name in read}  # only sums of constants alone
     for column in constants:
         if column.alias.lower() in added:
             start, stop = column.this.meta["place"]

@@ -31,6 +31,7 @@ def test_tables_between_commas_are_still_joined_by_their_keys() -> None:
     """Also where the first two have none in common."""
     sql = "EXPLAIN SELECT 1 FROM cpu a, cpu b, cpu c WHERE a.ts = c.ts AND b.n = c.n + 1"
     assert "Cross" not in str(plain(ask(sql)))
+    assert "Cross" in str(plain(ask(sql.partition(" WHERE")[0]))), "the plan has this word for a join without a key"
 
 
 @pytest.mark.parametrize("cut", ["", "LIMIT 1000"])

@@ -36,6 +36,7 @@ _TYPES: dict[str, pa.DataType] = {
     "timestamp_us": pa.timestamp("us"),
     "timestamp_ns": pa.timestamp("ns"),
 }
+COLUMNS_KEPT_MAX = 100_000  # of all cached schemas together, since each version of a wide table is one of them
 SECONDS_MAX = TIME_MAX // 1_000  # Parquet has no seconds, and keeps milliseconds
 END_OF_STREAM = b"\xff\xff\xff\xff\x00\x00\x00\x00"
 
@@ -45,12 +46,31 @@ def arrow_type(column_type: ColumnType) -> pa.DataType:
     return pa.decimal128(*digits) if digits else _TYPES[column_type]
 
 
+class _Kept:
+    """Counts the columns in the caches of this module, and empties them when there are too many."""
+
+    def __init__(self) -> None:
+        self._columns = 0
+
+    def add(self, schema: Schema) -> None:
+        columns = len(schema.columns) + len(schema.past)
+        self._columns += columns
+        if self._columns > COLUMNS_KEPT_MAX:
+            self._columns = columns
+            arrow_schema.cache_clear()
+            layout_of.cache_clear()
+
+
+_KEPT = _Kept()
+
+
 @functools.lru_cache(maxsize=4096)
 def arrow_schema(schema: Schema) -> pa.Schema:
     """The Arrow schema of one schema version: its columns in order of creation.
 
     Every column is nullable in Arrow, also tags and time: whether nulls are allowed is checked where rows come in.
     """
+    _KEPT.add(schema)
     return pa.schema([pa.field(c.name, arrow_type(c.type)) for c in schema.columns])
 
 
@@ -153,7 +173,7 @@ def decode_spliced(payloads: Sequence[Bytes], schema: pa.Schema) -> pa.Table:
     Two to three times faster than one by one for small batches, since the cost is by call and not by byte. The
     table's chunks are the batches, in order. Raises Damaged.
     """
-    stream = b"".join((_schema_message(schema), *payloads, END_OF_STREAM))
+    stream = b"".join((schema.serialize().to_pybytes(), *payloads, END_OF_STREAM))
     try:
         table = pa.ipc.open_stream(stream).read_all()
     except (pa.ArrowInvalid, OSError, EOFError) as error:
@@ -161,8 +181,3 @@ def decode_spliced(payloads: Sequence[Bytes], schema: pa.Schema) -> pa.Table:
     if payloads and table.column(0).num_chunks != len(payloads):
         raise Damaged(f"{len(payloads)} messages hold {table.column(0).num_chunks} record batches")
     return table
-
-
-@functools.lru_cache(maxsize=4096)
-def _schema_message(schema: pa.Schema) -> bytes:
-    return schema.serialize().to_pybytes()

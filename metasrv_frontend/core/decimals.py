@@ -5,11 +5,17 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute
 
+from groundwork.core.table import DECIMAL_DIGITS_MAX
+
 pc: Any = pyarrow.compute  # whose types do not know all that it takes
+_MAY_BE_TINY = rf"[eE]|\.\d{{{DECIMAL_DIGITS_MAX}}}"
+_PARTS = r"^[+-]?\d*\.?(?P<fraction>\d*)(?:[eE](?P<power>[+-]?\d+))?$"
 
 
 def checked_cast(given: "pa.Array[Any]", kind: pa.DataType) -> "pa.Array[Any]":
     """The same values in another type. Raises ArrowInvalid, also for a number that would become another number."""
+    if isinstance(kind, pa.Decimal128Type) and pa.types.is_string(given.type):
+        _check_fractions(given, kind.scale)
     found: pa.Array[Any] = given.cast(kind)
     of_text = pa.types.is_integer(kind) and pa.types.is_string(given.type)
     if of_text and pc.any(pc.starts_with(given, "0x", ignore_case=True)).as_py():  # 0xFF would be a TINYINT of -1
@@ -25,3 +31,16 @@ def checked_cast(given: "pa.Array[Any]", kind: pa.DataType) -> "pa.Array[Any]":
         if len(wrapped):
             raise pa.ArrowInvalid(f"{str(wrapped[0])[:50]} has too many digits")
     return found
+
+
+def _check_fractions(texts: "pa.Array[Any]", scale: int) -> None:
+    """Refuse numbers such as 1e-99999999 before Arrow sees them: its cast would crash the whole process."""
+    texts = texts.filter(pc.match_substring_regex(texts, _MAY_BE_TINY))
+    if not len(texts):
+        return
+    digits, powers = pc.extract_regex(texts, _PARTS).flatten()
+    powers = pc.if_else(pc.equal(powers, ""), "0", powers).cast(pa.float64())
+    is_tiny = pc.greater(pc.subtract(pc.binary_length(digits), powers), scale + DECIMAL_DIGITS_MAX)
+    wrong = texts.filter(is_tiny.fill_null(True))  # Arrow also takes 1e0xF0000000
+    if len(wrong):
+        raise pa.ArrowInvalid(f"{str(wrong[0])[:50]} is no number, or has too many digits behind its point")

@@ -6,6 +6,7 @@ between quotes.
 
 import io
 import re
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 from typing import Any
 
@@ -32,7 +33,7 @@ class Pieces:
     def __init__(self, csv: bool) -> None:
         self._csv = csv
         self._held = bytearray()
-        self._over = False
+        self._begun = self._over = False
 
     def add(self, part: bytes) -> bytes:
         """Some rows, once there are enough; else nothing. Raises BadValue for a row that is too long."""
@@ -54,6 +55,9 @@ class Pieces:
     def _taken(self, end: int) -> bytes:
         piece = bytes(self._held[:end])
         del self._held[:end]
+        if self._begun and piece.startswith(BOM_UTF8):  # Arrow drops one at the start, and this is a part of a value
+            piece = BOM_UTF8 + piece
+        self._begun = True
         at, quotes = 0, 0
         for last in _LAST.finditer(piece) if b"\\." in piece else ():
             quotes += piece.count(b'"', at, last.start()) if self._csv else 0

@@ -37,6 +37,18 @@ def test_a_number_that_is_too_long_is_not_stored_as_another() -> None:
     assert column_array([*fit, "NULL"], column, "UTC", 0).to_pylist() == [*map(Decimal, fit), None]
 
 
+@pytest.mark.parametrize(
+    "text", ["1e-99999999", "0E-99999999", "1e+-99999999", "1e0xF0000000", pytest.param(f"0.{'0' * 10**7}1", id="long")]
+)
+def test_a_tiny_number_is_refused_and_does_not_end_the_process(text: str) -> None:
+    """One such value or tag was a segmentation fault in Arrow."""
+    column, refusals = Column("d", "decimal(10,2)", ColumnRole.TAG), Refusals()
+    with pytest.raises(BadValue, match="too many digits"):
+        column_array(["1e-2", "NULL", f"'{text}'"], column, "UTC", 0)
+    rows = parse_lines(f"t,d={text} v=1 1\nt,d=150.0e-2 v=1 2".encode(), "ns", 0, refusals)["t"]
+    assert list(fitting(rows, (column, TIME), refusals).times_ns) == [2]
+
+
 def test_a_decimal_is_compared_with_the_number_that_is_written() -> None:
     """The engine reads 8.2 as a float, and makes 8.199999999999999 of that. Beside a float it stays one."""
     table = Table(1, "t", Schema(1, (TIME, Column("d", "decimal(18,2)", ColumnRole.FIELD))), (), 1)

@@ -194,3 +194,12 @@ def test_a_time_that_the_column_cannot_hold() -> None:
     assert stored(ROWS["h"][:1], "timestamp_ms") == [1_700_000_000_123]
     with pytest.raises(BadValue, match="out of bounds timestamp"):
         stored(pa.array([32_503_680_000_000_000], pa.timestamp("us")), "timestamp_ns")  # the year 3000
+
+
+@pytest.mark.parametrize("form", [TEXT, CSV])
+def test_a_value_keeps_its_byte_order_mark_at_the_start_of_a_piece(form: CopyForm) -> None:
+    """It lost it, so one row of each megabyte went to another series. Only that of the whole text is dropped."""
+    pieces, row = Pieces(form.csv), f"\ufeffa{form.delimiter}{'b' * 1000}\n".encode()
+    found = [pieces.add(row * (copying.PIECE_BYTES // 1000)), pieces.add(row), pieces.rest()]
+    first, *others = (value for piece in found if piece for value in read_rows(piece, form, NAMES)["a"].to_pylist())
+    assert (first, set(others)) == ("a", {"\ufeffa"})

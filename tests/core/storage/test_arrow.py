@@ -4,10 +4,12 @@ import pyarrow as pa
 import pytest
 
 from groundwork.core.arrow import (
+    COLUMNS_KEPT_MAX,
     arrow_schema,
     check_batch,
     decode_spliced,
     encode_batch,
+    layout_of,
 )
 from groundwork.core.errors import BadInput, Damaged
 from groundwork.core.table import Column, ColumnRole, Schema
@@ -83,3 +85,12 @@ def test_a_compressed_batch_is_refused() -> None:
     _, message = pa.ipc.MessageReader.open_stream(sink.getvalue())
     with pytest.raises(BadInput, match="compressed"):
         check_batch(message.serialize().to_pybytes(), _batch(3).schema, 3)
+
+
+def test_old_versions_of_a_wide_table_are_not_all_kept() -> None:
+    """4,096 of them were, also of dropped tables: gigabytes in each frontend and datanode."""
+    columns = (*SCHEMA.columns, *(Column(f"f{n}", "float64", ColumnRole.FIELD) for n in range(995)))
+    most = COLUMNS_KEPT_MAX // len(columns)
+    for version in range(2, 2 * most):
+        assert len(layout_of(Schema(version, columns)).schema) == len(columns)
+    assert max(arrow_schema.cache_info().currsize, layout_of.cache_info().currsize) <= most

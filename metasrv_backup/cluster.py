@@ -11,11 +11,11 @@ import grpc.aio
 
 from groundwork.client.routes import STALL_MS, RouteClient
 from groundwork.core.database import Database, View
-from groundwork.core.errors import ANOTHER_NODE, BadInput, MetasrvError, Unknown
+from groundwork.core.errors import ANOTHER_NODE, BadInput, MetasrvError, Refused, Unknown
 from groundwork.core.ids import Lane, Locality, region_text
 from groundwork.core.ports import Clock
 from groundwork.core.routes import Phase, Route
-from groundwork.core.table import Table
+from groundwork.core.table import Table, title_of
 from groundwork.core.wire import database_from_wire, table_from_wire
 from groundwork.protos.datanode.v1 import datanode_pb2, datanode_pb2_grpc
 from groundwork.protos.metasrv.v1 import catalog_pb2
@@ -287,9 +287,12 @@ class RunningCluster:
         # If the old home answers this, a move will take the files along. If the new one does, the check sees it.
         await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS, dry_run=True)
         self._check_store()
-        await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS)
+        made = await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS)
         closed = set(table.region_ids)
         while closed:
+            if self._routes.revision >= made.revision and self._routes.cache.table_by_id(table.table_id) is None:
+                self._tell(f"table {title_of(table.database, table.name)} came back, and somebody has dropped it since")
+                return
             routes = [self._routes.route(region) for region in closed]
             closed -= {route.region_id for route in routes if route is not None and route.phase is Phase.SERVING}
             if closed and self._clock.now_ms() > until_ms:
@@ -300,15 +303,26 @@ class RunningCluster:
             if closed:
                 await self._routes.changed(CHANGED_MS)
 
-    async def add_database(self, database: Database) -> None:
-        """Where it is there, it gets this time to live: the database public always is."""
+    async def add_database(self, database: Database) -> int:
+        """Where it is there without a time to live, it gets this one: the database public always is."""
         await self._routes.create_database(database.name, ttl_ms=database.ttl_ms, if_not_exists=True)
+        there = self._routes.databases().get(database.name)  # as the leader has just said
+        if there is not None and there.ttl_ms:
+            return there.ttl_ms
         if database.ttl_ms:
             await self._routes.set_database_options(database.name, ttl_ms=database.ttl_ms)
+        return database.ttl_ms
 
     async def add_view(self, database: str, view: View) -> None:
         """As the port has it."""
         await self._routes.create_view(view, database=database, if_not_exists=True)
+        there = self._routes.databases().get(database, Database(database)).view(view.name)
+        if there is None or there.query != view.query:
+            raise Refused(
+                "exists",
+                f"view {title_of(database, view.name)} is not back, since somebody made a table or a view of its name"
+                " meanwhile: rename or drop that, and type the same again: it goes on",
+            )
 
     async def note(self, record: Record) -> None:
         """As the port has it."""

@@ -27,13 +27,13 @@ from groundwork.core.manifest import (
     sst_folder,
 )
 from groundwork.core.ports import Workers
-from groundwork.core.table import Table, title_of
+from groundwork.core.table import Table
 from groundwork.objects import generations
 from groundwork.objects.manifests import newest_manifest
 from metasrv_backup.checking import bring_back, copied_before, is_unreadable
 from metasrv_backup.core.documents import File, Record, record_key
-from metasrv_backup.core.ports import Catalog, Cluster, Logged, LogsBehind
-from metasrv_backup.core.returning import Return, first_manifest, new_key, title
+from metasrv_backup.core.ports import Cluster, Logged, LogsBehind
+from metasrv_backup.core.returning import Return, check_views, first_manifest, new_key, title
 from metasrv_backup.in_order import InOrder
 from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
@@ -138,7 +138,7 @@ class Restoring:
         if taken:
             then = MAKE_WAY if unfinished else "have it come back under another name, by --as"
             raise Refused("exists", f"there is a {taken[0]} already: {then}")
-        _check_views(databases, catalog)
+        check_views(databases, catalog)
         return bool(own)
 
     async def run(self, wanted: Sequence[Return], databases: Sequence[Database]) -> None:
@@ -155,8 +155,7 @@ class Restoring:
         ttls = {name: database.ttl_ms for name, database in catalog.databases.items()}
         for database in databases:
             if database.name not in filled and not ttls.get(database.name):
-                await self._cluster.add_database(database)
-                ttls[database.name] = database.ttl_ms
+                ttls[database.name] = await self._cluster.add_database(database)
         wanted = [one.under(ttls.get(one.table.database, 0)) for one in wanted]
         waiting, damaged, taken, unread = iter(wanted), list[str](), list[str](), list[str]()
         if self._log is not None:
@@ -272,7 +271,12 @@ class Restoring:
                 return
         if self._log is not None:
             await self._target.put(_mark_of_reach(mark, table_id, regions), b"")
-        await self._cluster.restore_table(table)
+        try:
+            await self._cluster.restore_table(table)
+        except Refused:
+            if not (made := await self._made(table_id)):
+                raise
+            self.earlier.append(title(made))  # the same restore runs twice, and the other one was first
 
     async def _has_other_files(self, kept: Manifest, table: Table, partition: int) -> bool:
         """Give a region its first manifest; whether another attempt was first, with one that names other files."""
@@ -377,19 +381,6 @@ def _outrun(table: Table) -> Refused:
 def _in_rounds(partitions: int) -> list[range]:
     """Those that get their manifests at once. The first goes alone: while it has none, no other region has one."""
     return [range(1), *(range(n, min(n + BODIES_MAX, partitions)) for n in range(1, partitions, BODIES_MAX))]
-
-
-def _check_views(databases: Sequence[Database], catalog: Catalog) -> None:
-    """Raises Refused where the name of one of their views means another query by now: that would stay."""
-    there = {(one.name, view.name): view.query for one in catalog.databases.values() for view in one.views}
-    for database in databases:
-        for view in database.views:
-            if there.get((database.name, view.name), view.query) != view.query:
-                raise Refused(
-                    "exists",
-                    f"there is a view {title_of(database.name, view.name)} already, with another query than in the"
-                    " backup: drop it, and type the same again. Or keep it, and restore the tables by --table",
-                )
 
 
 def _mark_of_reach(mark: str, table_id: int, regions: Iterable[Manifest]) -> str:

@@ -125,15 +125,15 @@ class Cluster(Protocol):
         ...
 
     async def restore_table(self, table: Table) -> None:
-        """Make a table whose manifests are there; returns when all its regions serve."""
+        """Make a table whose manifests are there; returns when all its regions serve, or it was dropped."""
         ...
 
-    async def add_database(self, database: Database) -> None:
-        """Without its views; fine where it is there."""
+    async def add_database(self, database: Database) -> int:
+        """Without its views. One that is there keeps a time to live that it has; returns the one that counts now."""
         ...
 
     async def add_view(self, database: str, view: View) -> None:
-        """Fine where it is there."""
+        """Fine where it is there. Raises Refused where a table or another query has its name."""
         ...
 
     async def note(self, record: Record) -> None:

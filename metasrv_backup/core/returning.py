@@ -6,11 +6,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput
+from groundwork.core.database import Database
+from groundwork.core.errors import BadInput, Refused
 from groundwork.core.ids import partition_of, region_id
 from groundwork.core.manifest import Manifest, Sst, sst_folder
 from groundwork.core.table import DATABASE, INFORMATION_SCHEMA, NAME_BYTES_MAX, Table, title_of
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Record
+from metasrv_backup.core.ports import Catalog
 
 OLDER = "If it was dropped before this one, name an older backup, by its number or by --to"
 
@@ -103,6 +105,19 @@ def returns(contents: Contents, names: Sequence[str] = (), new_name: str = "") -
     if not 0 < len(plain.encode()) <= NAME_BYTES_MAX:
         raise BadInput("--as", f"write NAME or DATABASE/NAME, with a NAME of 1 to {NAME_BYTES_MAX} bytes")
     return [Return(replace(table, name=plain, database=database or table.database), its_regions)]
+
+
+def check_views(databases: Sequence[Database], catalog: Catalog) -> None:
+    """Raises Refused where the name of one of their views means another query by now: that would stay."""
+    there = {(one.name, view.name): view.query for one in catalog.databases.values() for view in one.views}
+    for database in databases:
+        for view in database.views:
+            if there.get((database.name, view.name), view.query) != view.query:
+                raise Refused(
+                    "exists",
+                    f"there is a view {title_of(database.name, view.name)} already, with another query than in the"
+                    " backup: drop it, and type the same again. Or keep it, and restore the tables by --table",
+                )
 
 
 def complete_at(records: Sequence[Record], moment_ms: int, now_ms: int) -> Record:

@@ -63,9 +63,10 @@ class Target:
         self.on_table()
         await asyncio.sleep(0.01)
 
-    async def add_database(self, database: Database) -> None:
+    async def add_database(self, database: Database) -> int:
         """As it is, but for its views."""
         self.databases[database.name] = replace(database, views=())
+        return database.ttl_ms
 
     async def add_view(self, database: str, view: View) -> None:
         """Behind the others."""

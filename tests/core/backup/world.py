@@ -271,7 +271,7 @@ class World:
         """See `Target`."""
         raise NotImplementedError
 
-    async def add_database(self, database: Database) -> None:
+    async def add_database(self, database: Database) -> int:
         """See `Target`."""
         raise NotImplementedError
 

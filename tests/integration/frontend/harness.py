@@ -155,6 +155,10 @@ class Wire(datanode_pb2_grpc.DatanodeServicer):
         """Pass on."""
         return await self._stub.Flush(request, timeout=context.time_remaining())
 
+    async def Regions(self, request: datanode_pb2.RegionsRequest, context: Context) -> datanode_pb2.RegionsReply:
+        """Pass on."""
+        return await self._stub.Regions(request, timeout=context.time_remaining())
+
     async def Scan(self, request: datanode_pb2.ScanRequest, context: Context) -> AsyncIterator[datanode_pb2.ScanReply]:
         """Pass on, or break off."""
         self.scans.append(request)

@@ -67,6 +67,7 @@ test-services: $(STAMP) ## hold real servers (S3, Kafka, etcd) to the contracts 
 	@$(MAKE) --no-print-directory --jobs=3 --output-sync --keep-going test-disasters test-kafka test-s3-etcd
 
 test-disasters: $(STAMP) ## play the disasters of three sites on processes, each site in a network of its own
+	@METASRV_SEEDS=1 $(PYTEST) tests/sim/traps/test_disasters.py $(ARGS)
 	@$(DISASTERS) $(ARGS)
 
 # On a machine that is busy a broker takes minutes to start.

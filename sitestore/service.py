@@ -20,6 +20,7 @@ from groundwork.runtime.clock import boottime_ms
 from groundwork.runtime.disk import exists
 from groundwork.runtime.mounts import check_mounted
 from groundwork.runtime.pages import ProcessMetrics, Readiness, pages
+from groundwork.runtime.release import release
 from groundwork.runtime.rpc import listen
 from groundwork.runtime.shared_port import shared_server
 from sitestore.agreement import Agreement
@@ -151,7 +152,7 @@ class Service:
             lost=len(machine.lost), lost_bytes=machine.lost_bytes, lacks_only_new=machine.lacks_only_new,
             free_bytes=self._free_bytes(), waits_for=self.waits_for(),
             witness=machine.is_witness, cluster_id=self._group_id, reserve_bytes=self.config.reserve_bytes,
-            process=self._process, witness_id=self.config.witness or "",
+            process=self._process, witness_id=self.config.witness or "", release=release(),
         )  # fmt: skip
         if self._copies.times_damaged:
             told.damaged = self._copies.times_damaged

@@ -29,7 +29,8 @@ def doctor(ctx: click.Context) -> None:
     with connected(ctx) as client:
         status = client.status()
     told = Risk(status.stores_at_risk, status.stores_down) if status.stores_at_risk else None
-    stores = at_risk(statuses(list(status.stores), mine.tls)) if status.stores else told
+    answers = statuses(list(status.stores), mine.tls) if status.stores else {}
+    stores = at_risk(answers) if status.stores else told
     ends_s: dict[str, float | str] = {}
     if mine.tls is not None:
         addresses = {replica.node_id: replica.address for replica in status.replicas}
@@ -39,7 +40,8 @@ def doctor(ctx: click.Context) -> None:
         ends_s[AUTHORITY] = authority_end_s(mine.tls)
         if not is_of_a_token(mine.tls):  # that one is meant to end soon
             ends_s[f"metactl ({mine.tls.certificate})"] = end_s(Path(mine.tls.certificate))
-    found = findings(status, stores, ends_s, time.time())
+    releases = {one.node_id: one.release for one in answers.values() if one is not None}
+    found = findings(status, stores, ends_s, time.time(), releases)
     if mine.output == "json":
         click.echo(json.dumps(msgspec.to_builtins(found), indent=2))
     else:

@@ -23,13 +23,15 @@ from metactl.context import connected, console, settings
 from metactl.regions import by_name, named
 from metasrv.core.commands import cut
 from metasrv.core.cures import NO_STATE
-from metasrv.core.findings import directory_room_bytes
+from metasrv.core.findings import directory_room_bytes, of_site
 from metasrv.core.replicated.audit import regions_said
 from metasrv.core.replicated.state import ACTS_MAX, AUDIT_MAX
-from metasrv.core.sites import AWAY
+from metasrv.core.sites import AWAY, site_of
 from metasrv.core.stores import FOR_OPERATORS, Found, explained, hindrance, summary
+from metasrv.core.verdicts import NO_LEADER
 
 WATCH_S = 1.0
+NODES_EXPLAINED_MAX = 10  # of one site
 Answer = tuple[Any, list[Group | str]]
 
 
@@ -152,7 +154,7 @@ def procedures(ctx: click.Context, everything: bool, watch: bool) -> None:
 @click.argument("subject")
 @click.pass_context
 def explain(ctx: click.Context, subject: str) -> None:
-    """Why SUBJECT is where and how it is: a datanode, a region such as 1.0 or cpu.0, a table, a replica or a store."""
+    """Why SUBJECT is as it is: a datanode, a region such as 1.0 or cpu.0, a table, a site, a replica or a store."""
     with connected(ctx) as client:
         reply = _explained(client, subject, settings(ctx).tls)
         render.emit(console(), settings(ctx).output, reply, *reply.sentences)
@@ -175,6 +177,8 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
             if error.kind != "not_found":
                 raise
             if subject not in by_name(client.tables()):
+                if sentences := _of_site(client, subject, now):
+                    return _stores_first(admin_pb2.ExplainReply(sentences=sentences), _of_stores(now, tls), now)
                 if not (sentences := _of_namesakes(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)
@@ -215,6 +219,18 @@ def _of_regions(client: Metasrv, subject: str, now: admin_pb2.StatusReply) -> ad
         return admin_pb2.ExplainReply(sentences=[told])
     reply = client.explain(region_id=(away or regions)[0])
     return admin_pb2.ExplainReply(sentences=[*([told] if away else []), *reply.sentences])
+
+
+def _of_site(client: Metasrv, site: str, now: admin_pb2.StatusReply) -> list[str]:
+    """Its verdict, then those of its first datanodes and of its replicas. Nothing where no site has that name."""
+    nodes = [node for node in now.nodes if site_of(node.locality) == site]
+    replicas = [one.node_id for one in now.replicas if one.locality and site_of(one.locality) == site]
+    if not nodes and not replicas:
+        return []
+    worst = sorted(nodes, key=lambda node: (node.status == "up", -node.silent_ms))[:NODES_EXPLAINED_MAX]
+    told = (client.explain(node_id=node.node_id).sentences for node in worst)
+    verdicts = sorted(next(said for said in sentences if said != NO_LEADER) for sentences in told)
+    return [*of_site(now, site), *verdicts, *(_of_replica(name, now)[0] for name in replicas)]
 
 
 def _of_replica(subject: str, now: admin_pb2.StatusReply) -> list[str]:

@@ -154,7 +154,7 @@ class Admin(AdminServicer):
 
         So can who reads the audit: a refusal is noted only when no other attempt can be carried out any more.
         """
-        unrecorded = list[Refused]()  # what the log itself refuses is in the audit already
+        unrecorded = dict[Refused, str]()  # with its plan, if any. What the log itself refuses is in the audit already
         carry_out = partial(self._carry_out, request, asked, unrecorded)
         try:
             if request.dry_run or not asked.is_act or _by_program(request, asked):
@@ -165,11 +165,11 @@ class Admin(AdminServicer):
             return await carry_out()
         except Refused as error:
             if error in unrecorded and asked.is_act and not request.dry_run:
-                self._refusals.note(request, request.who, error)
+                self._refusals.note(request, request.who, error, unrecorded[error])
             raise
 
     async def _carry_out(
-        self, request: admin_pb2.OperateRequest, asked: Request, unrecorded: list[Refused]
+        self, request: admin_pb2.OperateRequest, asked: Request, unrecorded: dict[Refused, str]
     ) -> admin_pb2.PlanReply:
         levels = await self._status.levels() if asked.about_replicas else {}
         if done := self._repeated(request, asked):
@@ -177,10 +177,11 @@ class Admin(AdminServicer):
         if self._veto is not None and _may_be_vetoed(request, asked):
             with _refusal_into(unrecorded):
                 plan = self._plan(request, asked, levels)
-                shown = plan_to_wire(plan, committed=False)
-                if not (plan.command or plan.transfer_to):
-                    return shown  # the next plan may have something to do, about which nobody was asked
-                if not (isinstance(plan.command, Undrain) and self._failover_may_wait()):
+            shown = plan_to_wire(plan, committed=False)
+            if not (plan.command or plan.transfer_to):
+                return shown  # the next plan may have something to do, about which nobody was asked
+            if not (isinstance(plan.command, Undrain) and self._failover_may_wait()):
+                with _refusal_into(unrecorded, shown.summary):
                     await self._veto.ask(request, shown.summary)
         acts = asked.is_act and not request.dry_run
         async with self._turns.of(asked) if acts else nullcontext():
@@ -295,9 +296,9 @@ def _begun(asked: Request, value: int) -> int:
 
 
 @contextmanager
-def _refusal_into(refusals: list[Refused]) -> Iterator[None]:
+def _refusal_into(refusals: dict[Refused, str], plan: str = "") -> Iterator[None]:
     try:
         yield
     except Refused as error:
-        refusals.append(error)
+        refusals[error] = plan
         raise

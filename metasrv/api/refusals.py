@@ -36,13 +36,14 @@ class Refusals:
         self._last: deque[str] = deque(maxlen=A_MINUTE_MAX)
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def note(self, request: admin_pb2.OperateRequest, who: str, error: MetasrvError) -> None:
+    def note(self, request: admin_pb2.OperateRequest, who: str, error: MetasrvError, plan: str = "") -> None:
         """Whoever is refused does not wait for it. A request that came by several replicas counts once."""
         mark = hashlib.sha256(msgspec.json.encode((who, request.request_id, request.name, request.body))).hexdigest()
         if request.request_id and mark in self._last:
             return
         self._last.append(mark)
-        refused = NoteRefusalRequest(request.name[:NAME_CHARS_MAX], arguments_kept(request.body), cut(str(error)))
+        why = f"{error}. The plan was: {plan}" if plan else str(error)
+        refused = NoteRefusalRequest(request.name[:NAME_CHARS_MAX], arguments_kept(request.body), cut(why))
         log.info("operation_refused", name=refused.name, who=who, arguments=refused.body, reason=refused.why)
         minute = int(self._clock.now_ms()) // 60_000
         self._minute, self._noted = minute, self._noted + 1 if minute == self._minute else 1

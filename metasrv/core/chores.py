@@ -15,14 +15,16 @@ BACKUP_AGE_S, PROOF_AGE_S = 2 * DAY_S, 8 * DAY_S  # a nightly one that failed on
 LOG_AGE_S = 600  # a follower copies it each second
 RENEW_S = 30 * DAY_S
 AUTHORITY = "an authority"  # among those whose certificates end
+UNTOLD_BY_STORES = "0.5.0"  # the last release whose stores do not say which one they are
 _RELEASE = re.compile(r"\d[\w.+]{0,39}", re.ASCII)  # whoever sends another name of one is not quoted
 
 
-def of_releases(status: admin_pb2.StatusReply) -> Iterator[Finding]:
-    """An upgrade that has not reached every program."""
+def of_releases(status: admin_pb2.StatusReply, of_stores: Mapping[str, str]) -> Iterator[Finding]:
+    """An upgrade that has not reached every program. `of_stores` is what each store says that it runs."""
     told = [(r.node_id, r.release or FIRST_RELEASE) for r in status.replicas if r.reachable]
     told += [(f.node_id, f.release) for r in status.replicas for f in r.frontends]
     told += [(n.node_id, n.release) for n in status.nodes if n.status not in AWAY]
+    told += [(name, release or UNTOLD_BY_STORES) for name, release in of_stores.items()]
     runs = {name: release for name, release in told if _RELEASE.fullmatch(release)}
     newest = max(runs.values(), key=_in_order, default="")
     old = sorted(name for name, release in runs.items() if release != newest)

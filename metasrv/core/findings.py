@@ -37,8 +37,9 @@ CLUSTER_GIVEN_UP = "this cluster was given up (`metactl meta export`): it takes 
 
 
 def findings(
-    status: admin_pb2.StatusReply, stores: Risk | None, certificates: Mapping[str, float | str], now_s: float
-) -> list[Finding]:
+    status: admin_pb2.StatusReply, stores: Risk | None, certificates: Mapping[str, float | str], now_s: float,
+    store_releases: Mapping[str, str] | None = None,
+) -> list[Finding]:  # fmt: skip
     """`stores`: what is wrong with them, if anything. Certificates: by whose it is, when it ends, or why it is refused.
 
     `status` has those of replicas and frontends.
@@ -61,7 +62,7 @@ def findings(
         *_regions(status),
         *of_losses(status),
         *_opening(status),
-        *_sites(status),
+        *_sites(status).values(),
         *_replicas(status),
         *of_leader_links(status),
         *of_links(status),
@@ -81,7 +82,7 @@ def findings(
         *(one for one in of_certificates if one.level != "down"),
         *chores.of_backups(status, now_s),
         *of_distances(status),
-        *chores.of_releases(status),
+        *chores.of_releases(status, store_releases or {}),
         *chores.of_level(status),
     ]
     return sorted(found, key=lambda one: get_args(Level).index(one.level))
@@ -170,7 +171,20 @@ def _frontend_links(status: admin_pb2.StatusReply) -> Iterator[Finding]:
             )
 
 
-def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
+def of_site(status: admin_pb2.StatusReply, site: str) -> list[str]:
+    """The verdict on one site, and what to do if it is lost."""
+    if lost := _sites(status).get(site):
+        return [f"{lost.what}.", f"What to do: {lost.cure}."]
+    nodes = [node for node in status.nodes if site_of(node.locality) == site]
+    up = [node for node in nodes if node.status == "up" and node.silent_ms < status.lease_ms]
+    if not status.leader_id:
+        return [f"Nobody knows how {site} is, since no replica of metasrv leads."]
+    regions = regions_said(sum(node.regions for node in up))
+    return [f"{site} has {len(up):,} of {counted(len(nodes), 'datanode')} up, with {regions}."]
+
+
+def _sites(status: admin_pb2.StatusReply) -> dict[str, Finding]:
+    found = {}
     without, opening = (status.regions_by_phase.get(phase, 0) for phase in ("lost", "opening"))
     for site, nodes in sorted(lost_sites(status).items()):
         if without or any(node.regions for node in status.nodes if node.node_id in nodes):
@@ -185,10 +199,11 @@ def _sites(status: admin_pb2.StatusReply) -> Iterator[Finding]:
         silent = f", so after at least {status.lease_ms / 1000:,.1f} s without a heartbeat it was failed over"
         why = silent if failed_over else ""
         back = f"here by {dev_start([site])}" if is_here(status) else "and its processes return by themselves"
-        yield Finding(
+        found[site] = Finding(
             f"{site} is lost: nothing there answers ({listed(nodes)}){why}; {fate}",
             f"bring its machines or its network back, {back}; `metactl explain {nodes[0]}` says what was decided",
         )
+    return found
 
 
 def _replicas(status: admin_pb2.StatusReply) -> Iterator[Finding]:

@@ -102,7 +102,8 @@ function now(seen) {
       h("li", null, h("b", null, one.kind), ` ${[one.from_node, one.to_node].filter(Boolean).join(" → ")}: ${one.state}`, one.why && h("small", null, `, ${one.why}`),
         ["migration", "drain"].includes(one.kind) && [" ", cancel(seen, one.procedure_id)]))),
     seen.acts && h("ul", { class: "work" }, seen.pauses.map((scope) => h("li", null, h("b", null, "paused"), ` ${scope} `, change(seen, "Resume", "", "resume", { scope }))),
-      !seen.pauses.includes("cluster") && h("li", null, change(seen, "Pause all failovers", "", "pause", { scope: "cluster" }, FOR_A_TIME))));
+      !seen.pauses.includes("cluster") && h("li", null, change(seen, "Pause all failovers", "", "pause", { scope: "cluster" }, FOR_A_TIME), " ",
+        change(seen, "Pause a site or a table", "", "pause", {}, [["scope", "Which, such as site/site-1 or table/cpu", ""], ...FOR_A_TIME]))));
 }
 
 function cancel(seen, procedureId) {

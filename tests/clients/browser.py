@@ -90,6 +90,10 @@ class Browser:
         for kind in ("keyDown", "keyUp"):
             self._call("Input.dispatchKeyEvent", type=kind, key=key, windowsVirtualKeyCode=codes[key], **more)
 
+    def type(self, text: str) -> None:
+        """Type it where the keyboard is."""
+        self._call("Input.insertText", text=text)
+
     def picture(self, path: Path, whole: bool = False) -> None:
         """What somebody sees, as .png or .webp."""
         kind = path.suffix[1:]

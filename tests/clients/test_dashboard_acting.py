@@ -18,6 +18,7 @@ from tests.ports import free_ports
 from tests.services import ASKED_FOR
 
 pytestmark = pytest.mark.skipif("chromium" not in ASKED_FOR, reason="make test-clients runs this, with chromium")
+TABS_MAX = 50
 LOSE_A_CHANGE = """((real) => void (window.fetch = async (to, how) => {
   if (!how?.body?.includes('"dry_run":false')) return real(to, how);
   window.fetch = real;
@@ -39,6 +40,16 @@ def _choose(page: Browser, label: str) -> None:
     """Click on the button of that name, once it is there."""
     found = f"[...document.querySelectorAll('button')].find((one) => one.innerText === '{label}')"
     page.wait(f"((one) => one && (one.click(), true))({found})")
+
+
+def _choose_by_keys(page: Browser, label: str) -> None:
+    """Go by Tab to the button or the link of that name, and press Enter."""
+    page.wait(f"[...document.querySelectorAll('button, a')].some((one) => one.innerText === '{label}')")
+    for _ in range(TABS_MAX):
+        if page.run("document.activeElement.innerText") == label:
+            return page.press("Enter")
+        page.press("Tab")
+    pytest.fail(f"no key leads to {label}")
 
 
 def _reads(page: Browser, words: str) -> None:
@@ -227,3 +238,38 @@ async def test_a_plan_names_its_region_exactly_in_a_third_generation(tmp_path: P
         await one.serve(region_id, epoch=state.regions[region_id].epoch)
         async with datanode(service.config.listen, "dn-2") as two, beating(one, two), _served(routes) as address:
             await asyncio.to_thread(look, address)
+
+
+async def test_all_is_done_by_keyboard_alone(tmp_path: Path) -> None:
+    """He moves a region, gives that up, pauses a table and a site, and drains a datanode."""
+
+    def confirm(page: Browser) -> None:
+        _choose_by_keys(page, "Do it")
+        _reads(page, "Committed")
+        _choose_by_keys(page, "Close")
+
+    def look(address: str, state: ClusterState) -> None:
+        with browser(tmp_path) as page:
+            page.open(address)
+            _choose_by_keys(page, "cpu")
+            _choose_by_keys(page, "Move it")
+            confirm(page)
+            assert state.migrations
+            page.press("Escape")
+            _choose_by_keys(page, "Cancel")
+            confirm(page)
+            assert not state.migrations
+            for scope in ("table/cpu", "site/site-1"):
+                _choose_by_keys(page, "Pause a site or a table")
+                page.type(scope)
+                page.press("Enter")
+                confirm(page)
+                assert scope in state.pauses
+            _choose_by_keys(page, "dn-1")
+            _choose_by_keys(page, "Drain it")
+            confirm(page)
+            assert list(state.drains) == ["dn-1"]
+            assert not page.complaints
+
+    async with _operators_page(tmp_path) as (address, state):
+        await asyncio.to_thread(look, address, state)

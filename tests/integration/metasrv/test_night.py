@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from groundwork.core.errors import StoreUnavailable
 from groundwork.protos.metasrv.v1.admin_pb2 import OperateRequest, PlanReply
 from groundwork.protos.metasrv.v1.admin_pb2_grpc import AdminStub
-from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReportRequest
+from groundwork.protos.metasrv.v1.nodes_pb2 import RegionReport, ReleaseRequest, ReportRequest
 from groundwork.runtime.rpc import aio_channel
 from metactl.asking import Metasrv
 from metactl.commands import backup
@@ -92,6 +92,18 @@ async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: P
             "0 of 2 regions of cpu take reads and writes.",
             "Region 1.0 takes no writes: dn-1, which has it, is silent.",
         ]
+
+
+async def test_a_site_is_explained_by_its_datanodes(tmp_path: Path) -> None:
+    """The dashboard names a site, and `explain` knew no such thing."""
+    async with solo(tmp_path, lease_ms=60_000) as (service, _), datanode(service.config.listen, "dn-1", site="near"):
+        for name in ("dn-2", "dn-3"):
+            async with datanode(service.config.listen, name, site="far") as gone:
+                await gone.nodes.Release(ReleaseRequest(sender=gone.sender, witness="its host"))
+        near, far = [(await _metactl(service, "explain", site)).output for site in ("near", "far")]
+    assert near.startswith("near has 1 of 1 datanode up, with 0 regions.\ndn-1 "), near
+    assert far.startswith("far is lost: nothing there answers (dn-2, dn-3)"), far
+    assert ("\ndn-2 " in far, "\ndn-3 " in far, "dn-1" in far) == (True, True, False), far
 
 
 async def test_explain_says_first_that_the_directory_is_full(tmp_path: Path) -> None:

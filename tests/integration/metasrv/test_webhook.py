@@ -222,7 +222,7 @@ async def test_a_change_may_be_refused(receiver: _Receiver, tmp_path: Path) -> N
 
 
 async def test_a_veto_that_hangs_refuses_in_time(tmp_path: Path) -> None:
-    """It takes the connection, and never answers."""
+    """It takes the connection, and never answers. The audit has what would have been done."""
     with hung_server() as address:
         veto = VetoConfig(f"http://{address}/", str(_secret(tmp_path)), within_ms=100)
         config = msgspec.structs.replace(configs(tmp_path, 1)[0], veto=veto)
@@ -231,6 +231,9 @@ async def test_a_veto_that_hangs_refuses_in_time(tmp_path: Path) -> None:
             with pytest.raises(Refused, match=r"no answer within 100 ms|timed out"):
                 await AdminClient(routes.calls, who="on-call").pause("cluster", 60_000, "")
             assert not service.machine.state.pauses
+            await until(lambda: service.machine.state.acts, "the refusal is in the audit")
+            _, _, plan = service.machine.state.acts[0].fields["outcome"].partition(". The plan was: ")
+            assert "cluster" in plan
 
 
 @pytest.mark.parametrize("lost", [0, 1, 50])

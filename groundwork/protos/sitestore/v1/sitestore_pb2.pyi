@@ -640,6 +640,7 @@ class StatusReply(_message.Message):
     LACKS_ONLY_NEW_FIELD_NUMBER: _builtins.int
     DAMAGED_FIELD_NUMBER: _builtins.int
     DAMAGED_MS_FIELD_NUMBER: _builtins.int
+    RELEASE_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     leader_id: _builtins.str
     """empty where it hears none"""
@@ -677,6 +678,8 @@ class StatusReply(_message.Message):
     """how often this process could not read an object that its disk had"""
     damaged_ms: _builtins.int
     """how long ago that last happened"""
+    release: _builtins.str
+    """which it runs; 0.5.0 and older ones do not tell"""
     @_builtins.property
     def away(self) -> _containers.RepeatedCompositeFieldContainer[Global___Away]:
         """the stores that do not answer this one"""
@@ -707,10 +710,11 @@ class StatusReply(_message.Message):
         lacks_only_new: _builtins.bool = ...,
         damaged: _builtins.int = ...,
         damaged_ms: _builtins.int = ...,
+        release: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_witness_id", b"_witness_id", "witness_id", b"witness_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_witness_id", b"_witness_id", "away", b"away", "bytes", b"bytes", "cluster_id", b"cluster_id", "damaged", b"damaged", "damaged_ms", b"damaged_ms", "free_bytes", b"free_bytes", "lacking", b"lacking", "lacking_bytes", b"lacking_bytes", "lacks_only_new", b"lacks_only_new", "leader_id", b"leader_id", "lost", b"lost", "lost_bytes", b"lost_bytes", "node_id", b"node_id", "objects", b"objects", "one_copy", b"one_copy", "one_copy_bytes", b"one_copy_bytes", "one_copy_ms", b"one_copy_ms", "process", b"process", "reserve_bytes", b"reserve_bytes", "revision", b"revision", "waits_for", b"waits_for", "witness", b"witness", "witness_id", b"witness_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_witness_id", b"_witness_id", "away", b"away", "bytes", b"bytes", "cluster_id", b"cluster_id", "damaged", b"damaged", "damaged_ms", b"damaged_ms", "free_bytes", b"free_bytes", "lacking", b"lacking", "lacking_bytes", b"lacking_bytes", "lacks_only_new", b"lacks_only_new", "leader_id", b"leader_id", "lost", b"lost", "lost_bytes", b"lost_bytes", "node_id", b"node_id", "objects", b"objects", "one_copy", b"one_copy", "one_copy_bytes", b"one_copy_bytes", "one_copy_ms", b"one_copy_ms", "process", b"process", "release", b"release", "reserve_bytes", b"reserve_bytes", "revision", b"revision", "waits_for", b"waits_for", "witness", b"witness", "witness_id", b"witness_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__witness_id: _TypeAlias = _typing.Literal["witness_id"]  # noqa: Y015
     _WhichOneofArgType__witness_id: _TypeAlias = _typing.Literal["_witness_id", b"_witness_id"]  # noqa: Y015

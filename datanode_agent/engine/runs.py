@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from datanode_agent.core.deciding import Decisive
 from datanode_agent.core.grouping import Grouping, Key
+from groundwork.core.table import TIME_MAX
 
 RUN_ROWS = 4  # on average: shorter ones are left to the engine
 _UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
@@ -80,7 +81,7 @@ class _Key:
         self.known = pa.types.is_string(kind) and not key.step_ns
         if isinstance(kind, pa.TimestampType):
             step, left = divmod(key.step_ns, _UNITS_NS[kind.unit])
-            self._step, self.known = step or 1, not left
+            self._step, self.known = step or 1, not left and step <= TIME_MAX
 
     def of(self, values: Any) -> tuple[Values, Callable[[Values], Any]]:
         """A number for each row, which differs where the values do, and what makes values of numbers."""

@@ -135,22 +135,39 @@ def check_batch(payload: Bytes, schema: pa.Schema, rows: int) -> pa.RecordBatch:
 def is_compressed(message: pa.ipc.Message) -> bool:
     """Arrow would unpack it to any size, and does not tell beforehand. It has checked the header, a FlatBuffer."""
     header = message.metadata.to_pybytes()
-
-    def number(form: str, at: int) -> int:
-        return int(struct.unpack_from(form, header, at)[0])
-
-    def field(table: int, place: int) -> int:
-        """Where the table is that this field of another one names; 0 where there is none."""
-        fields = table - number("<i", table)
-        at = table and 4 + 2 * place < number("<H", fields) and number("<H", fields + 4 + 2 * place)
-        return at and table + at + number("<I", table + at)
-
-    batch = field(number("<I", 0), 2)  # Message.header
+    batch = _table(header, _number(header, "<I", 0), 2)  # Message.header
     if message.type == "dictionary":
-        batch = field(batch, 1)  # DictionaryBatch.data
+        batch = _table(header, batch, 1)  # DictionaryBatch.data
     elif message.type != "record batch":
         return False
-    return bool(field(batch, 3)) or b"ARROW:experimental_compression" in header  # RecordBatch.compression, or of old
+    # RecordBatch.compression, or of old
+    return bool(_table(header, batch, 3)) or b"ARROW:experimental_compression" in header
+
+
+def is_delta(message: pa.ipc.Message) -> bool:
+    """Whether it adds values to a dictionary. Arrow has checked the header, a FlatBuffer."""
+    if message.type != "dictionary":
+        return False
+    header = message.metadata.to_pybytes()
+    at = _place(header, _table(header, _number(header, "<I", 0), 2), 2)  # Message.header, DictionaryBatch.isDelta
+    return bool(at and header[at])
+
+
+def _number(header: bytes, form: str, at: int) -> int:
+    return int(struct.unpack_from(form, header, at)[0])
+
+
+def _place(header: bytes, table: int, field: int) -> int:
+    """Where this field of a table is; 0 where there is none."""
+    fields = table - _number(header, "<i", table)
+    at = table and 4 + 2 * field < _number(header, "<H", fields) and _number(header, "<H", fields + 4 + 2 * field)
+    return at and table + at
+
+
+def _table(header: bytes, table: int, field: int) -> int:
+    """Where the table is that this field of another one names; 0 where there is none."""
+    at = _place(header, table, field)
+    return at and at + _number(header, "<I", at)
 
 
 def check_times(batch: pa.RecordBatch, layout: Layout) -> None:

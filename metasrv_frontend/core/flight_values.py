@@ -12,7 +12,7 @@ import msgspec
 import pyarrow as pa
 from google.protobuf.message import Message
 
-from groundwork.core.arrow import END_OF_STREAM, is_compressed
+from groundwork.core.arrow import END_OF_STREAM, is_compressed, is_delta
 from groundwork.core.errors import BadInput
 from groundwork.protos.flight.v1 import sql_pb2 as wire
 from metasrv_frontend.core.postgres.parameters import (
@@ -27,7 +27,7 @@ from metasrv_frontend.core.postgres.parameters import (
     uses_of,
 )
 from metasrv_frontend.core.postgres.rows import kind_of
-from metasrv_frontend.core.spelled_out import viewed_bytes
+from metasrv_frontend.core.spelled_out import VIEWS, viewed_bytes
 from metasrv_frontend.core.sql.plain_inserts import head_of
 from metasrv_frontend.core.sql.quoting import HIDDEN
 from metasrv_frontend.core.sql.text import SQL_BYTES_MAX
@@ -150,6 +150,8 @@ def _literals(column: "pa.Array[Any]", use: Use) -> Iterator[str]:
         name = "TIMESTAMPTZ" if column.type.tz or use in COMPUTING else "TIMESTAMP"
         before, behind = "'" if use is Use.STORED else f"{name} '", "Z'" if column.type.tz else "'"
         for text in texts:
+            if text is not None and text.startswith("<"):  # Arrow writes a complaint in place of the time
+                raise BadInput("parameter", f"a value of type {column.type} is out of range: was it given in its unit?")
             is_text = text is not None and use in COMPUTING and not has_typed_year(text)
             yield "NULL" if text is None else ("'" if is_text else before) + text + behind
         return
@@ -157,7 +159,7 @@ def _literals(column: "pa.Array[Any]", use: Use) -> Iterator[str]:
     for scalar in column:
         try:
             value = scalar.as_py()
-        except (OverflowError, ValueError) as error:
+        except (ArithmeticError, KeyError, ValueError) as error:  # a zone that is not known is a KeyError
             raise BadInput("parameter", f"a value of type {column.type} is out of range: {error}") from error
         if isinstance(value, bytes):
             raise BadInput("parameter", "bytes cannot be sent as a parameter")
@@ -175,13 +177,15 @@ def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
     stream = b"".join((*messages, END_OF_STREAM))
     batches, size, viewed = [], 0, 0
     try:
-        if any(is_compressed(message) for message in pa.ipc.MessageReader.open_stream(stream)):
+        if any(map(is_compressed, _messages(stream))):
             raise BadInput("rows", "they are compressed: send them plain")
         reader = pa.ipc.open_stream(stream)
         for column in reader.schema:
             name = column.name  # which may be no text
             if not _is_flat(column.type):
                 raise BadInput("parameter", f"{name!r} is of type {column.type}, and such a value cannot be sent")
+        if any(map(_is_costly_to_add, reader.schema.types)) and any(map(is_delta, _messages(stream))):
+            raise BadInput("rows", "a dictionary of views, or of values without bytes, cannot grow: send it whole")
         for batch in reader:
             size += max(batch.get_total_buffer_size(), batch.num_rows * batch.num_columns)
             batch.validate()
@@ -193,6 +197,18 @@ def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
     except (pa.ArrowException, UnicodeDecodeError, OSError, EOFError) as error:
         raise BadInput("rows", f"they are no Arrow stream: {error}") from error
     return pa.Table.from_batches(batches, reader.schema)
+
+
+def _messages(stream: bytes) -> Iterator[pa.ipc.Message]:
+    yield from pa.ipc.MessageReader.open_stream(stream)
+
+
+def _is_costly_to_add(kind: pa.DataType) -> bool:
+    """Arrow checks and joins the parts of a dictionary before their size can be looked at here."""
+    if isinstance(kind, pa.DictionaryType):
+        values: Any = getattr(kind.value_type, "storage_type", kind.value_type)
+        return values in VIEWS or values == pa.binary(0) or _is_costly_to_add(values)
+    return isinstance(kind, pa.BaseExtensionType) and _is_costly_to_add(kind.storage_type)
 
 
 def too_many_rows(bytes_max: int) -> BadInput:

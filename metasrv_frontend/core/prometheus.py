@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from groundwork.core.errors import BadInput
+from groundwork.core.patterns import compiles_quickly
 from groundwork.core.table import TIME_UNITS_NS, ColumnRole, Table
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from metasrv_frontend.core.go_patterns import for_engine
@@ -74,11 +75,12 @@ def metrics_of(tables: Iterable[Table], matchers: Sequence[wire.LabelMatcher], p
             if column.role is ColumnRole.FIELD and column.type in NUMBERS:
                 name = table.name if column.name == VALUE else f"{table.name}_{column.name}"
                 name = _plain(name, ":") if plain else name
-                if all(_matches(name, matcher) for matcher in of_name):
-                    found.append(Metric(name, table, column.name, _labels(table, plain)))
+                found.append((name, table, column.name))
+    for matcher in of_name:
+        found = list(itertools.compress(found, _matches([name for name, *_ in found], matcher)))
     if len(found) > METRICS_MAX:
         raise BadInput("matchers", f"{len(found)} metrics match, of at most {METRICS_MAX}: name them")
-    return found
+    return [Metric(name, table, field, _labels(table, plain)) for name, table, field in found]
 
 
 def _plain(name: str, also: str = "") -> str:
@@ -100,17 +102,20 @@ def _labels(table: Table, plain: bool) -> dict[str, str]:
     return labels
 
 
-def _matches(value: str, matcher: wire.LabelMatcher) -> bool:
+def _matches(values: list[str], matcher: wire.LabelMatcher) -> list[bool]:
+    """Of all values at once: Arrow compiles a pattern anew for each call."""
     match matcher.type:
         case wire.LabelMatcher.EQ:
-            return value == matcher.value
+            return [value == matcher.value for value in values]
         case wire.LabelMatcher.NEQ:
-            return value != matcher.value
+            return [value != matcher.value for value in values]
+    if not compiles_quickly(_whole(matcher.value)):
+        raise BadInput("matchers", "a pattern is too long once its repetitions are written out: shorten it")
     try:
-        like = pc.match_substring_regex(pa.scalar(value), _whole(matcher.value)).as_py()  # RE2, as Prometheus has it
+        like = pc.match_substring_regex(pa.array(values, pa.string()), _whole(matcher.value))  # RE2, as in Prometheus
     except pa.ArrowInvalid as error:
         raise BadInput("matchers", f"{matcher.value!r} is no pattern: {error}") from error
-    return bool(like) is (matcher.type == wire.LabelMatcher.RE)
+    return [one is (matcher.type == wire.LabelMatcher.RE) for one in like.to_pylist()]
 
 
 def _whole(pattern: str) -> str:
@@ -133,7 +138,7 @@ def sql_of(metric: Metric, query: wire.Query) -> str | None:
             continue
         if matcher.name in tags:
             wanted.append(_condition(tags[matcher.name], matcher))
-        elif not _matches("", matcher):  # an absent label is an empty one
+        elif not _matches([""], matcher)[0]:  # an absent label is an empty one
             return None
     columns = ", ".join([*(f"{label} AS {quoted(name)}" for name, label in tags.items()), time, quoted(metric.field)])
     order = ", ".join([*map(quoted, tags), time])

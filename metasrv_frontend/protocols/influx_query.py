@@ -18,6 +18,7 @@ from starlette.routing import Route
 from groundwork.client.routes import RouteClient
 from groundwork.core.database import Database
 from groundwork.core.errors import BadInput, MetasrvError, Unknown
+from groundwork.core.patterns import compiles_quickly
 from groundwork.core.ports import Clock
 from groundwork.core.table import Column, ColumnRole, Table
 from metasrv_frontend.config import FrontendConfig
@@ -363,6 +364,8 @@ def _named(words: Words, tables: list[Table]) -> list[Table]:
         raise BadInput("q", f"=, =~ or !~ is expected where {sign.text!r} is")
     if pattern.kind != "pattern":
         return [table for table in tables if table.name == pattern.text]
+    if not compiles_quickly(pattern.text):
+        raise BadInput("q", "the pattern is too long once its repetitions are written out: shorten it")
     names = pa.array([table.name for table in tables], pa.string())
     try:
         matched = pa.compute.match_substring_regex(names, pattern.text).to_pylist()

@@ -16,7 +16,7 @@ from metasrv_frontend.core.postgres.rows import INT8, INTERVAL, TIMESTAMP
 from metasrv_frontend.core.sql.meanings import PART_OF_DAY, is_span, may_subtract_times
 from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
 
-_PART = re.compile(r"\s*+([+-]?\d{1,18}+(?:\.\d{1,9}+)?)\s*+([a-z]++)\s*+", re.ASCII)
+_PART = re.compile(r"(?:(?<!\s)\s++)?([+-]?\d{1,18}+(?:\.\d{1,9}+)?)\s*+([a-z]++)\s*+", re.ASCII)
 _UNITS_US = {"hour": 3_600 * 10**6, "minute": 60 * 10**6, "second": 10**6, "millisecond": 1_000, "microsecond": 1}
 _UNITS_US |= {"min": _UNITS_US["minute"], "sec": _UNITS_US["second"]}
 _VARIANCES = {"stddev": "var", "stddev_samp": "var", "stddev_pop": "var_pop"}  # `var_samp` drops the window from names

@@ -32,7 +32,7 @@ TEXT, NUMERIC, INTERVAL, TIMESTAMP, TIMESTAMPTZ, INT8 = 25, 1700, 1186, 1114, 11
 Array = Any  # of Arrow, of any type
 _LITERAL = re.compile(r"\b(?:Utf8|Boolean|U?Int(?:8|16|32|64)|Float(?:32|64)|Decimal128|IntervalMonthDayNano)\(")
 _RENAMED = re.compile(r"([a-z_]\w*)\(.*\):\d+", re.DOTALL)  # a call that column_names.py has named, as avg(v):2
-_CALL = re.compile(r"([a-z_]\w*)\((?:\)|\*\)|.*(?:\w\.\w|[A-Z]\w*\()).*", re.DOTALL)
+_CALL = re.compile(r"([a-z_]\w*)\((?:\)|\*\)|.*(?:\w\.\w|[A-Z][^\WA-Z]*+\()).*", re.DOTALL)
 _STAR = re.compile(r"\*\s*+(?:,|from\b|exclude\b|except\b|replace\b)", re.IGNORECASE)
 
 

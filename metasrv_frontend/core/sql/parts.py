@@ -27,6 +27,7 @@ from metasrv_frontend.core.sql.nodes import (
 
 STEPS_A_TOKEN = 20  # the statements that people write take 1 to 4
 STEPS_MIN = 2_000
+SPAN_CHARACTERS_MAX = 200
 NOT_SUPPORTED = "is not supported"
 # What other databases have in statements that we know.
 _ELSEWHERE = frozenset(
@@ -55,6 +56,12 @@ class BoundedParser(Parser):
         if self._steps > STEPS_MIN + STEPS_A_TOKEN * self._tokens_size:
             raise SqlSyntax("the statement can be read in too many ways: put fewer brackets into each other")
         super()._advance(times)
+
+    def _parse_interval_span(self, this: exp.Expr, *given: Any, **named: Any) -> Any:
+        """The time that sqlglot takes for its text grows with the square of the length."""
+        if this.is_string and len(this.name) > SPAN_CHARACTERS_MAX:
+            raise SqlSyntax(f"the text of an interval has at most {SPAN_CHARACTERS_MAX} characters")
+        return super()._parse_interval_span(this, *given, **named)
 
     def _parse_pipe_syntax_limit(self, query: exp.Select) -> exp.Select:
         """Read `|> LIMIT 1`, on which sqlglot raises an AttributeError."""

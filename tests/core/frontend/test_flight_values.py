@@ -115,6 +115,16 @@ def test_rows_become_text_part_by_part() -> None:
         kept(handle_of(Prepared("", [[]] * HANDLE_BYTES_MAX)))
 
 
+@pytest.mark.parametrize("kind", [pa.binary(0), pa.string_view()])
+def test_a_dictionary_whose_bytes_do_not_tell_its_size_cannot_grow(kind: pa.DataType) -> None:
+    """Arrow would join its parts before anybody has seen that they stand for gigabytes. It may be replaced."""
+    values = pa.array([b"", None], kind)
+    growing = [pa.record_batch({"v": pa.DictionaryArray.from_arrays(pa.array([0]), values[:n])}) for n in (1, 2)]
+    assert rows_of(sent(*growing), 5_000).num_rows == 2
+    with pytest.raises(BadInput, match="cannot grow"):
+        rows_of(sent(*growing, emit_dictionary_deltas=True), 5_000)
+
+
 def test_few_bytes_that_stand_for_very_many_are_refused() -> None:
     """Nulls, a dictionary that grows with each batch, lists, and whatever is compressed."""
     growing = [pa.record_batch({"v": repeated(["x" * 1_000, *"abcdefghij"[:n]], 1)}) for n in range(10)]
@@ -151,3 +161,9 @@ def test_rows_of_flight_are_one_insert_whatever_a_comment_says(end: str) -> None
     (text,) = with_values(prepared(f"INSERT INTO t VALUES (?{end}"), pa.table({"v": [7, 8, 9]})).texts()
     (insert,) = map(parse, statements(text))
     assert isinstance(insert, Insert) and list(insert.values[0]) == ["7", "8", "9"]
+
+
+def test_a_time_that_has_no_text_is_refused() -> None:
+    """A column of text got Arrow's complaint as its value."""
+    with pytest.raises(BadInput, match="out of range"):
+        with_values(INSERT, pa.table({"a": pa.array([2**62], pa.timestamp("s"))}))

@@ -117,6 +117,21 @@ def test_a_pattern_that_every_metric_matches(monkeypatch: pytest.MonkeyPatch) ->
         prometheus.metrics_of(tables, matchers)
 
 
+def test_a_pattern_that_takes_long_to_compile() -> None:
+    """It is compiled once for all metrics, and refused where even that takes seconds."""
+    tables, start_s = [Table(n, f"cpu{n}", CPU.schema) for n in range(200)], time.process_time()
+    assert not prometheus.metrics_of(tables, [LabelMatcher(type=LabelMatcher.RE, name="__name__", value=r"\p{L}{400}")])
+    with pytest.raises(BadInput, match="shorten it"):
+        prometheus.metrics_of([CPU], [LabelMatcher(type=LabelMatcher.RE, name="__name__", value="x{0,1000}" * 100)])
+    with pytest.raises(BadInput, match="shorten it"):
+        prometheus.metrics_of([CPU], [LabelMatcher(type=LabelMatcher.RE, name="__name__", value="x?" * 40_000)])
+    chosen = "|".join(f"host{n}.example.org" for n in range(2_000))  # as a dashboard writes a long list
+    assert prometheus.metrics_of(
+        [CPU], [LabelMatcher(type=LabelMatcher.RE, name="__name__", value=f"({chosen}|cpu).*")]
+    )
+    assert time.process_time() - start_s < 5
+
+
 def test_an_insert_of_many_expressions(monkeypatch: pytest.MonkeyPatch) -> None:
     """Plain values are cheap, and each expression is a column of a query."""
     monkeypatch.setattr(inserts, "EXPRESSIONS_MAX", 2)

@@ -21,6 +21,8 @@ def test_types_that_the_writers_of_files_do_not_know() -> None:
     assert as_file(stream, "csv").splitlines()[1].startswith(b'"a","[1,null]","')
     with pytest.raises(QueryFailed, match="cast it to text"):
         as_file(stream, "parquet")
+    with pytest.raises(QueryFailed, match="cast it to text"):
+        as_file(arrow_stream(pa.table({"hundreds": pa.nulls(1, pa.decimal128(5, -2))})), "parquet")
 
 
 def test_an_interval_is_written_as_for_clients_of_postgres() -> None:

@@ -74,3 +74,10 @@ def test_nulls_are_left_out() -> None:
     zero = datetime.datetime(1970, 1, 1)  # noqa: DTZ001  as columns have it
     expected = [("a", zero, 12.0, 10, -1.0, 3.0), (None, zero, None, 0, None, None)]
     assert list(zip(*(column.to_pylist() for column in runs.joined([found, found]).columns), strict=True)) == expected
+
+
+def test_a_step_that_no_time_can_have_is_left_to_the_engine() -> None:
+    """It overflowed here, and the client waited until its deadline."""
+    results = pa.schema([("t", pa.timestamp("ns")), ("count", pa.int64())])
+    for step_ns, possible in ((2**63 - 1, True), (2**63, False)):
+        assert Runs(Grouping((Key("ts", step_ns),), (Measure("count", ""),)), ROWS.schema, results).possible is possible

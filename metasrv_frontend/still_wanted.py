@@ -16,3 +16,12 @@ async def check_still_wanted(clock: Clock, gone: asyncio.Future[None], until_ms:
         raise Gone
     if clock.now_ms() >= until_ms:
         raise Unknown("the deadline was over before this statement began, so it changed nothing")
+
+
+async def give_way(clock: Clock, gone: asyncio.Future[None], until_ms: float) -> None:
+    """Between the parts of a request that may have thousands, none of which waits. Raises Gone, Unknown."""
+    await clock.sleep(0)
+    if gone.done():
+        raise Gone
+    if clock.now_ms() >= until_ms:
+        raise Unknown("the deadline was over before this part of the request began: ask for less at once")

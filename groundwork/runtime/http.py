@@ -19,6 +19,7 @@ from typing import Protocol
 from urllib.parse import urlsplit
 
 import uvicorn
+from h11 import _readers
 from starlette.applications import Starlette
 from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
@@ -41,6 +42,10 @@ UNREAD_S = 600  # a client that reads nothing of its answer for so long loses it
 UNSENT_BYTES_MAX = 1 << 30
 STRANGERS_MAX = 1_000  # and no more than a quarter of the descriptors
 _NOT_BY_DNS = re.compile(r"(localhost|[0-9.]+|\[[0-9a-f:.]+\])(:[0-9]+)?")
+# h11 0.16 tries each way to divide a run of blanks in a wrong line, so a stranger could stop the process for seconds.
+# These patterns take the same lines, and look at each blank only once.
+_readers.header_field_re = re.compile(_readers.header_field_re.pattern.replace(rb":[ \t]*(", rb":[ \t]*+("))
+_readers.chunk_header_re = re.compile(_readers.chunk_header_re.pattern.replace(rb"?[ \t]*", rb"?(?<![ \t])[ \t]*"))
 
 
 class _State(ServerState):
@@ -193,7 +198,10 @@ def foreign_page(headers: Headers) -> str | None:
     if site is not None:
         return None if site in ("same-origin", "none") else headers.get("origin", f"one that is {site}")
     origin = headers.get("origin")
-    return None if origin is None or urlsplit(origin).netloc == headers.get("host") else origin
+    try:
+        return None if origin is None or urlsplit(origin).netloc == headers.get("host") else origin
+    except ValueError:  # it is no URL
+        return origin
 
 
 def _foreign_name(headers: Headers) -> str | None:

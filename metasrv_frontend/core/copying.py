@@ -23,6 +23,8 @@ _ROWS_AT_ONCE = 1 << 17  # many, since Arrow copies the whole dictionary of a co
 _UNKNOWN_ROWS_AT_ONCE = 1024  # where nothing tells how long the texts are
 _MEASURED_BATCHES_MAX = 1_000_000  # of one column in a group of rows: they take some seconds
 _ARRAY_BYTES_MIN = 512  # about what Arrow needs for an array of one value
+CSV_COLUMNS_MAX = 10_000  # Arrow takes 4 kB for each, also for one that is only a comma
+_TOO_WIDE = re.compile(rb'(?>\xef\xbb\xbf)?+[\r\n]*+(?>(?>"(?>[^"]++|"")*+")?+[^,\r\n]*+,){%d}' % CSV_COLUMNS_MAX)
 _PLACE = re.compile(r"/*((?:[\w=-][\w.=-]*/)*[\w=-][\w.=-]*)")
 
 
@@ -82,6 +84,8 @@ def read_rows(body: bytes, form: str, schema: Schema, bytes_max: int, columns: S
 def _csv(body: bytes, schema: Schema) -> pa.Table:
     """Values of CSV stay text, which the types of the columns then read."""
     check_quotes(body, ",")
+    if _TOO_WIDE.match(body):
+        raise BadValue(f"the first line names more than {CSV_COLUMNS_MAX:,} columns: write a file with fewer")
     texts = pa.csv.ConvertOptions(
         column_types={column.name: pa.string() for column in schema.columns}, null_values=[""],
         strings_can_be_null=True, quoted_strings_can_be_null=False,

@@ -133,11 +133,12 @@ def _moment(words: Words, zone: Zone | None, now_ns: int) -> tuple[str, int]:
         base = f"to_timestamp_nanos({whole_ns})"
         if zone:
             time_ns = span_ns(token.text) if token.kind == "span" else Words([token]).whole()
+    parts = [base]
     while words.next.is_word("+", "-"):
         sign, by_ns = words.take().text, words.span_ns()
-        base += f" {sign} INTERVAL '{by_ns} nanoseconds'"
+        parts.append(f"{sign} INTERVAL '{by_ns} nanoseconds'")
         time_ns += by_ns if sign == "+" else -by_ns
-    return base, time_ns
+    return " ".join(parts), time_ns
 
 
 def any_of(conditions: Sequence[str]) -> str:

@@ -39,6 +39,7 @@ _CHANGES = {
     "moving_average": "CASE WHEN count({value}) OVER ({few}) = {count} THEN avg({value}) OVER ({few}) END",
 }  # fmt: skip
 WORDS_MAX = 5_000  # between SELECT and FROM: nothing else is served while they are translated
+FILL_DIGITS_MAX = 400  # more than any float has. The SQL repeats them for each function
 STEP_NS_MAX = 106_653 * UNITS_NS["d"]  # 292 years: nanoseconds count some months more
 EPOCH = "to_timestamp_nanos(0)"
 _FILLS = ("null", "none", "previous", "linear")
@@ -218,6 +219,8 @@ class Selection:
         self._words.expect(")")
         if token.kind != "number" and (minus or token.text.lower() not in _FILLS):
             raise BadInput("q", f"fill({minus}{token.text}) is not known here: {', '.join(_FILLS)} or a number is")
+        if len(token.text) > FILL_DIGITS_MAX:
+            raise BadInput("q", f"the number of fill() has at most {FILL_DIGITS_MAX} digits")
         return minus + token.text.lower()
 
     def _groups(self, table: Table) -> tuple[list[str], int, int]:

@@ -50,12 +50,12 @@ def rows_of(request: ExportMetricsServiceRequest, refusals: Refusals) -> dict[st
         for scope in resource.scope_metrics:
             common = _scope_labels(scope)
             for metric, name, apart in _named(scope.metrics):
-                of_scope = _over(common, apart)
                 for point, series in _points(metric):
                     number += 1
                     if wrong := _wrong(point, series):
                         found.refuse(number, wrong)
                         continue
+                    of_scope = _over(common, apart) if apart else common  # only here, where its labels are counted
                     of_point = _over(_unlike(_labels(point.attributes), of_scope), of_scope)
                     labels = origin | _over(_unlike(of_resource, of_point), of_point, "resource_")
                     for end, own, value in series:

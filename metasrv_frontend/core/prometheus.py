@@ -27,6 +27,7 @@ from metasrv_frontend.core.table_rows import I64_MIN, NUMBERS, TableRows
 NAME = "__name__"
 MS_NS = 1_000_000
 METRICS_MAX = 100  # of one query: each is a query of a table
+PATTERNS_MAX = 32  # of one query: each may take some tenths of a second to compile
 _SEND_CLASSIC = "set `always_scrape_classic_histograms: true` and `send_native_histograms: false`"
 
 
@@ -57,6 +58,14 @@ class Metric(NamedTuple):
     table: Table
     field: str
     labels: dict[str, str]  # the name of each tag, as a label
+
+
+def patterns_in(matchers: Sequence[wire.LabelMatcher]) -> int:
+    """How many of them are patterns. Raises BadInput where these are too many."""
+    count = sum(matcher.type not in (wire.LabelMatcher.EQ, wire.LabelMatcher.NEQ) for matcher in matchers)
+    if count > PATTERNS_MAX:
+        raise BadInput("matchers", f"{count} of them are patterns, of at most {PATTERNS_MAX}: name fewer")
+    return count
 
 
 def metrics_of(tables: Iterable[Table], matchers: Sequence[wire.LabelMatcher], plain: bool = False) -> list[Metric]:

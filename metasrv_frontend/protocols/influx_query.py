@@ -32,7 +32,7 @@ from metasrv_frontend.core.influxql import Select, Selection, Statement, stateme
 from metasrv_frontend.core.results import QueryFailed, TooBig
 from metasrv_frontend.core.session import Session, database_named, new_database
 from metasrv_frontend.core.sql.quoting import as_text, quoted
-from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, Ingest
+from metasrv_frontend.ingest import IN_PLACE_BYTES_MAX, LONG_BYTES, Ingest
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.places import Busy
 from metasrv_frontend.protocols.databases import database_of
@@ -45,7 +45,7 @@ from metasrv_frontend.query import Queries
 from metasrv_frontend.regions.owners import RegionUnreachable
 from metasrv_frontend.regions.scanner import NotComputed
 from metasrv_frontend.selects import Asker, Gone, Result
-from metasrv_frontend.still_wanted import check_still_wanted
+from metasrv_frontend.still_wanted import check_still_wanted, give_way
 
 QUERY_BYTES_MAX = 1 << 20
 ASK_MS = 1_000  # for metasrv to say whether there is a measurement that the frontend has not heard of
@@ -111,6 +111,8 @@ class QueryApi:
                             results.append({"statement_id": number, "error": NOT_RUN})
                             continue
                         try:
+                            if number:
+                                await give_way(self._clock, gone, until_ms)
                             result = await self._result(statement, request, asked, asker, room, answer)
                         except MetasrvError as error:
                             if _ends_the_request(error, read[:number]):
@@ -247,7 +249,7 @@ class QueryApi:
 
     async def _measurements(self, words: Words, tables: list[Table], asker: Asker) -> Series:
         if words.took("WITH", "MEASUREMENT"):
-            tables = _named(words, tables)
+            tables = await self._ingest.worked(LONG_BYTES, functools.partial(_named, words, tables))
         where, shown = _where(words), words.last_words()
         if where is None:
             names = [[table.name] for table in tables]

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 import cramjam
@@ -20,12 +21,12 @@ from metasrv_frontend.bodies import UnknownEncoding
 from metasrv_frontend.config import FrontendConfig
 from metasrv_frontend.core.budget import TooMuchData
 from metasrv_frontend.core.density import check_protobuf
-from metasrv_frontend.core.prometheus import Metric, metrics_of, rows_of, series_of, sql_of
+from metasrv_frontend.core.prometheus import Metric, metrics_of, patterns_in, rows_of, series_of, sql_of
 from metasrv_frontend.core.refusals import Refusals, RefusalsOnce
 from metasrv_frontend.core.results import TooBig
 from metasrv_frontend.core.session import Session
 from metasrv_frontend.core.table_rows import TableRows
-from metasrv_frontend.ingest import Ingest, Intake
+from metasrv_frontend.ingest import LONG_BYTES, Ingest, Intake
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.protocols.databases import database_of
 from metasrv_frontend.protocols.deadlines import deadline_of, left
@@ -34,11 +35,13 @@ from metasrv_frontend.protocols.sql_http import counted_as
 from metasrv_frontend.protocols.whole_series import with_all_tags
 from metasrv_frontend.query import Queries
 from metasrv_frontend.selects import Asker, Gone, Result
+from metasrv_frontend.still_wanted import give_way
 
 QUERY_BYTES_MAX = 1 << 20
 DECODED_TIMES = 10  # what a body takes once it is read, by its size: messages of few bytes each take more
 BEGINS_VERSION_2 = b"\x22"  # field 4, its list of symbols: 1.0 has no such field
 M = TypeVar("M", wire.ReadRequest, wire.WriteRequest)
+T = TypeVar("T")
 PACKED = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
 
 
@@ -119,7 +122,8 @@ class PrometheusApi:
         await self._routes.catch_up(asker.until_ms)
         results, size = [wire.QueryResult() for _ in request.queries], 0
         for query, result in zip(request.queries, results, strict=True):
-            for metric in metrics_of(self._routes.tables(asker.session.database), query.matchers, plain):
+            match = functools.partial(metrics_of, self._routes.tables(asker.session.database), query.matchers, plain)
+            for metric in await self._matched(match, query, asker):
                 read = functools.partial(self._samples, metric.field, query, asker, plain)
                 if (found := await with_all_tags(self._routes, metric.table, read)) is None:
                     continue
@@ -129,8 +133,9 @@ class PrometheusApi:
         return results
 
     async def _samples(self, field: str, query: wire.Query, asker: Asker, plain: bool, table: Table) -> Found | None:
-        metric = next((one for one in metrics_of([table], query.matchers, plain) if one.field == field), None)
-        if metric is None or (sql := sql_of(metric, query)) is None:
+        metrics = await self._matched(lambda: metrics_of([table], query.matchers, plain), query, asker)
+        metric = next((one for one in metrics if one.field == field), None)
+        if metric is None or (sql := await self._matched(lambda: sql_of(metric, query), query, asker)) is None:
             return None
         (statement,) = await self._queries.read(sql)
         try:
@@ -139,6 +144,11 @@ class PrometheusApi:
             raise self._too_large() from error
         assert isinstance(found, Result)
         return Found(metric, found.body)
+
+    async def _matched(self, match: Callable[[], T], query: wire.Query, asker: Asker) -> T:
+        """On a worker where the query has patterns. Raises BadInput, Gone, Unknown."""
+        await give_way(self._clock, asker.gone, asker.until_ms)
+        return await self._ingest.worked(LONG_BYTES if patterns_in(query.matchers) else 0, match)
 
     def _too_large(self) -> BadInput:
         most = f"{self._config.query_bytes_max:,} bytes (query_bytes_max)"

@@ -219,3 +219,36 @@ async def test_the_oldest_stranger_gives_way(encrypted: bool, tmp_path: Path, mo
     await ended(strangers[3][0])
     for _, writer in (known, late, *strangers):
         writer.close()
+
+
+CHUNKED = b"Transfer-Encoding: chunked\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    ("rest", "status"),
+    [
+        (b"A:" + b" " * 60_000 + b"\0\r\n\r\n", b"400"),
+        (CHUNKED + b"1;" + b" " * 60_000 + b"\n\r\n", b"400"),
+        (CHUNKED + b"0\r\nA:" + b" " * 60_000 + b"\0\r\n\r\n", b"400"),
+        (b"A: \t\r\nB:  b c \r\n" + CHUNKED + b"1;a b \r\nx\r\n1 \r\ny\r\n0;\r\n\r\n", b"200"),
+        (b"Origin: http://[\r\n\r\n", b"403"),
+    ],
+    ids=["header", "chunk", "trailer", "right", "origin"],
+)
+async def test_odd_lines_are_answered_at_once(rest: bytes, status: bytes) -> None:
+    """With many blanks in a wrong line, a stranger stopped the whole process."""
+
+    async def echo(request: Request) -> PlainTextResponse:
+        return PlainTextResponse(await request.body())
+
+    [port] = free_ports(1)
+    server = HttpServer(Starlette(routes=[Route("/", echo, methods=["POST"])]), f"127.0.0.1:{port}")
+    await server.start()
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    start_s = time.process_time()
+    writer.write(b"POST / HTTP/1.1\r\nHost: x\r\n" + rest)
+    line = await reader.readline()
+    taken_s = time.process_time() - start_s
+    writer.close()
+    await server.stop()
+    assert line.split()[1] == status and taken_s < 1

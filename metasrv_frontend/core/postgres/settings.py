@@ -37,7 +37,7 @@ _IN_PATH = re.compile(r"""(?:"(?>[^"]|"")*+"|'(?>[^']|'')*+'|[^\s,]++)""")
 _TIMEOUT = re.compile(r"(\d{1,9})\s*(ms|s|min|h|)")
 _SET = re.compile(
     r"SET\s+(?:SESSION\s+|(?P<local>LOCAL)\s+)?"
-    r"(?:(?:(?P<zone>TIME\s+ZONE)|(?P<names>NAMES))\s+|(?P<name>[\w.\"]+)\s*(?:=|\s+TO\s)\s*)(?P<value>.+)",
+    r"(?:(?:(?P<zone>TIME\s+ZONE)|(?P<names>NAMES))\s+|(?P<name>[\w.\"]+)(?:\s*+=|\s++TO\s)\s*)(?P<value>.+)",
     re.IGNORECASE | re.DOTALL,
 )
 _TRANSACTION = re.compile(r"SET\s+(?:SESSION\s+CHARACTERISTICS\s+AS\s+)?TRANSACTION\b", re.IGNORECASE)

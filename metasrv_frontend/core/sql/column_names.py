@@ -13,7 +13,9 @@ from metasrv_frontend.core.sql.rewrites import Change, changed, tree_of
 _CAST = re.compile(r"::|cast\b", re.IGNORECASE)
 # Most queries are sorted by names and numbers alone, and need not be parsed.
 _SORTED_BY_EXPRESSION = re.compile(r'\border\b(?!(?>(?!case\b)[\w\s,."]){0,500}+(?:$|[;)]))', re.IGNORECASE)
-_ABOUT_NAMES = re.compile("require unique expression names|ORDER BY expressions .* must appear|Column in ORDER BY must")
+_ABOUT_NAMES = re.compile(
+    "require unique expression names|^(?>.*?ORDER BY expressions ).* must appear|Column in ORDER BY must"
+)
 _PLAIN = re.compile(r"[\w.*]*")  # the name of a column, a number or a star
 
 

@@ -202,3 +202,12 @@ def test_a_whole_number_is_not_stored_as_a_day() -> None:
     with pytest.raises(BadValue, match="a whole number is no day"):
         _stored(file_of(None, 20_240_101), "parquet", "date")
     assert _stored(file_of(None), "parquet", "date").to_pylist() == [None]
+
+
+@pytest.mark.parametrize("first", [b"", b"\xef\xbb\xbf\r\n", b'a",",\n"'])
+def test_a_line_of_commas_is_refused_before_it_is_read(first: bytes) -> None:
+    """Half a million of them took 1.8 GB. Those between quotes do not count."""
+    with pytest.raises(BadValue, match="more than 10,000 columns"):
+        _stored(first + b"," * 20_000 + b"\n", "csv", "string")
+    schema = Schema(1, (Column("ts", "timestamp_ms", ColumnRole.TIME),))
+    assert read_rows(b'ts,"' + b"," * 20_000 + b'"\n1,2\n', "csv", schema, 1 << 20).num_columns == 2

@@ -97,3 +97,10 @@ async def test_pages_have_each_row_once(tmp_path: Path) -> None:
             assert [row[1] for (page,) in pages for row in page["values"]] == [*wanted], asked
         pages = [await ask(w, f"SELECT n FROM m GROUP BY dc LIMIT 15 OFFSET {offset}") for offset in range(0, 100, 15)]
         assert sorted(row[1] for (page,) in pages for row in page["values"]) == [*range(100)]
+
+
+async def test_a_long_number_is_not_repeated(tmp_path: Path) -> None:
+    """200 kB of digits, once for each of a thousand functions, took over a gigabyte."""
+    async with cluster(tmp_path) as (w, _):
+        assert (await w.write("m v=1 1", "/write")).status_code == 204
+        assert "at most 400 digits" in await ask(w, f"SELECT max(v) FROM m GROUP BY time(1h) fill({'1' * 401})")

@@ -6,9 +6,10 @@ import pytest
 
 from datanode_agent.engine import computing
 from groundwork.core import fragments
+from groundwork.protos.prometheus.v1 import remote_pb2 as wire
 from tests.integration.frontend.harness import cluster
 from tests.integration.frontend.test_influx_query import ask
-from tests.integration.frontend.test_metrics import EQ, RE, read
+from tests.integration.frontend.test_metrics import EQ, RE, SNAPPY, packed, read
 
 LINES = "\n".join(f"m{f',host=h{n}' if n else ''} v=1 {n}" for n in range(30))
 
@@ -53,3 +54,19 @@ async def test_a_backslash_in_a_pattern_is_one(tmp_path: Path) -> None:
         await w.write("m,p=C-e v=3 3\nm,p=f v=4 4")
         await w.sql("DELETE FROM m WHERE p ~ '^c' OR p !~ '-'")
         assert await w.rows("SELECT p FROM m") == [["C-e"]]
+
+
+@pytest.mark.slow
+async def test_many_slow_patterns_end_at_the_deadline(tmp_path: Path) -> None:
+    """They were compiled on the event loop, one after the other, and stopped the whole frontend."""
+    slow, soon = "x{0,1000}" * 9, {"x-deadline-ms": "1000"}
+    matcher = wire.LabelMatcher(type=RE, name="__name__", value=slow)
+    async with cluster(tmp_path) as (w, _):
+        assert (await w.write(LINES)).status_code == 204
+        body = packed(wire.ReadRequest(queries=[wire.Query(matchers=[matcher] * 33)]))
+        assert "at most 32" in (await w.http.post("/v1/prometheus/read", content=body, headers=SNAPPY)).text
+        body = packed(wire.ReadRequest(queries=[wire.Query(matchers=[matcher])] * 300))
+        late = await w.http.post("/v1/prometheus/read", content=body, headers=SNAPPY | soon)
+        assert "the deadline was over" in late.text
+        asked = {"q": f"SHOW MEASUREMENTS WITH MEASUREMENT =~ /{slow}/;" * 300}
+        assert "the deadline was over" in (await w.http.post("/query", data=asked, headers=soon)).text

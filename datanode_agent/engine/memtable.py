@@ -4,6 +4,7 @@ Rows that a replay found stay undecoded until then, so a region may serve before
 
 Small writes are packed together, some hundred at a time: to let go of a batch costs about as much for one row as for a
 thousand, and a region that is handed over, or flushed, lets go of all of them at once, on the event loop.
+And each column of a batch takes memory of its own, which for a few rows is far more than their values.
 """
 
 import math
@@ -24,6 +25,9 @@ from groundwork.core.table import Schema
 
 PACK_PARTS = 256
 PACK_BYTES_MAX = 1 << 20  # larger ones are few, and would take long to copy
+PACK_COLUMNS = 8_192  # of all loose writes together: wide ones are packed before there are PACK_PARTS
+COLUMN_BYTES = 350  # what a column of a batch takes beside its values
+FEW_COLUMNS = 8  # of each batch are not counted: narrow writes are soon packed, and then take less than they count
 
 
 class Live(NamedTuple):
@@ -113,22 +117,29 @@ class Memtable:
         self.first_ms: float | None = None  # when its oldest row came
         self._loose = 0  # of the last parts: each is one write
         self._loose_bytes = 0
+        self._loose_columns = 0
 
     def add(self, part: Part, size_bytes: int, now_ms: float) -> None:
-        """Take rows; they order after what is here by their own (epoch, sequence) only."""
+        """Take rows; they order after what is here by their own (epoch, sequence) only.
+
+        Its own `size_bytes` also counts the columns of writes until they are packed.
+        """
         self.parts.append(part)
         self.size_bytes += size_bytes
         if self.first_ms is None:
             self.first_ms = now_ms
         if not isinstance(part, Live):
-            self._loose = self._loose_bytes = 0
+            self._loose = self._loose_bytes = self._loose_columns = 0
             return
         self._loose += 1
         self._loose_bytes += size_bytes
-        if self._loose == PACK_PARTS:
+        self._loose_columns += _columns(part.batch)
+        self.size_bytes += COLUMN_BYTES * _columns(part.batch)
+        if self._loose == PACK_PARTS or self._loose_columns >= PACK_COLUMNS:
             if self._loose_bytes <= PACK_BYTES_MAX:
-                self.parts[-PACK_PARTS:] = _pack(self.parts[-PACK_PARTS:])
-            self._loose = self._loose_bytes = 0
+                self.parts[-self._loose :] = packed = _pack(self.parts[-self._loose :])
+                self.size_bytes -= COLUMN_BYTES * (self._loose_columns - sum(_columns(p.packed) for p in packed))
+            self._loose = self._loose_bytes = self._loose_columns = 0
 
     def hurry(self) -> None:
         """Its rows count as old from now on, so that they are flushed."""
@@ -139,7 +150,7 @@ class Memtable:
         """Hand over what is here and start empty."""
         frozen = Frozen(self.parts, self.size_bytes, covered, self.first_ms)
         self.parts, self.size_bytes, self.first_ms = [], 0, None
-        self._loose = self._loose_bytes = 0
+        self._loose = self._loose_bytes = self._loose_columns = 0
         return frozen
 
     def add_oldest(self, parts: Sequence[Part], size_bytes: int, first_ms: float | None) -> None:
@@ -171,6 +182,11 @@ def absent_values(parts: Sequence[Part], schema: Schema, columns: int) -> int:
             here = part.batch if isinstance(part, Live) else part.packed
             shapes.append((here.num_columns, here.num_rows))
     return sum(rows * min(columns, max(0, len(schema.columns) - width)) for width, rows in shapes)
+
+
+def _columns(rows: pa.RecordBatch | pa.Table) -> int:
+    """Those that are counted."""
+    return max(0, rows.num_columns - FEW_COLUMNS)
 
 
 def _pack(parts: Sequence[Part]) -> list[Packed]:

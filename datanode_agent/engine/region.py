@@ -196,8 +196,11 @@ class Region:
         if self.state is RegionState.REPLAYING:
             self._early_bytes += size
             self.context.memory.early_bytes += size
-        self.context.memory.in_memtable(size)  # first, since add() keeps the rows also where packing them fails
-        self.memtable.add(part, size, self.context.clock.now_ms())
+        before = self.memtable.size_bytes
+        try:
+            self.memtable.add(part, size, self.context.clock.now_ms())
+        finally:  # add() keeps the rows also where packing them fails
+            self.context.memory.in_memtable(self.memtable.size_bytes - before)
 
     def replayed(self, rows: list[Entry], payload_bytes: int) -> None:
         """Rows that its closed stays held: they are older than anything it has written itself."""

@@ -17,7 +17,7 @@ from groundwork.runtime.clock import rest
 from metasrv.api.databases import databases_told
 from metasrv.api.feeds import QUIET_S, Slices, woken
 from metasrv.api.route_pieces import SnapshotPieces, piece_of
-from metasrv.core.machine import Machine
+from metasrv.core.machine import Machine, names_too_many
 from metasrv.core.replicated.audit import Outcome
 from metasrv.core.replicated.routes import told_of
 
@@ -66,6 +66,7 @@ class RouteNews:
     def __init__(self, machine: Machine, changes_max: int = CHANGES_MAX) -> None:
         self._machine, self._changes_max = machine, changes_max
         self._changes: deque[Outcome] = deque()
+        self._named = 0  # regions, by these
         self._complete_from = 0  # every change after this revision is among them
         self._shared: dict[int, _Shared] = {}  # the last ones, by the revision of the first change that is in each
         self._waiting: dict[asyncio.Event, None] = {}  # in the order in which they came
@@ -89,12 +90,15 @@ class RouteNews:
             pieces.applied(outcome)
         if outcome.kind == "restored":
             self._changes.clear()
+            self._named = 0
             self._shared.clear()
             self._complete_from, self._snapshot = revision, lambda: None
         elif outcome.regions or outcome.tables or outcome.databases:
             self._changes.append(outcome)
-            if len(self._changes) > self._changes_max:
-                self._complete_from = self._changes.popleft().revision
+            self._named += len(outcome.regions)
+            while len(self._changes) > self._changes_max or names_too_many(self._named, self._machine.state):
+                oldest = self._changes.popleft()
+                self._complete_from, self._named = oldest.revision, self._named - len(oldest.regions)
         else:
             return
         if self._all_owned.is_set():

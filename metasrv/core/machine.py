@@ -18,7 +18,13 @@ from metasrv.core.replicated.state import ANSWERS_MAX, DECLINED, Answer, Cluster
 from metasrv.core.replicated.transaction import CommandRefused, Transaction
 
 CHANGES_MAX = 4_096
+NAMED_MAX, NAMED_EACH = 200_000, 8  # see names_too_many()
 ANSWERED_BEFORE = "an earlier attempt of this request was answered without a change, and that stands: ask anew"
+
+
+def names_too_many(named: int, state: ClusterState) -> bool:
+    """Whether outcomes that name so many regions are too large to keep: a snapshot of all says it in far less."""
+    return named > NAMED_MAX and named > NAMED_EACH * len(state.regions)
 
 
 class Machine:
@@ -27,7 +33,8 @@ class Machine:
     def __init__(self) -> None:
         self.state = ClusterState()
         self._subscribers: list[Subscriber] = []
-        self._recent: deque[Outcome] = deque(maxlen=CHANGES_MAX)
+        self._recent: deque[Outcome] = deque()
+        self._named = 0  # regions, by these
 
     def subscribe(self, callback: Subscriber) -> None:
         """Call back after every apply. After restore() it is called with an outcome of kind "restored"."""
@@ -80,6 +87,9 @@ class Machine:
 
     def _publish(self, outcome: Outcome) -> Outcome:
         self._recent.append(outcome)
+        self._named += len(outcome.regions)
+        while len(self._recent) > CHANGES_MAX or names_too_many(self._named, self.state):
+            self._named -= len(self._recent.popleft().regions)
         for subscriber in self._subscribers:
             subscriber(outcome.revision, outcome)
         return outcome
@@ -110,4 +120,5 @@ class Machine:
         """Replace the state by a snapshot's. Raises Damaged for one that is not ours, or of a newer format."""
         self.state = snapshots.decode(slices)
         self._recent.clear()
+        self._named = 0
         self._publish(Outcome(self.state.revision, "restored"))

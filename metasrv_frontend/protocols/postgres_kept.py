@@ -1,5 +1,6 @@
 """What a PostgreSQL connection keeps between messages: prepared statements, portals, and the columns it has told."""
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -15,6 +16,7 @@ KEPT_MAX = 1_000  # statements of one connection, and as many portals
 KEPT_BYTES_MAX = 16 << 20  # their text, with the values
 TYPE_BYTES = 4  # what the type of a parameter takes in memory
 FORMAT_BYTES = 40  # and the format of a column, at most
+COLUMN_BYTES = 200  # and a column that the client was told of
 
 
 class Described(NamedTuple):
@@ -58,12 +60,24 @@ class Kept:
         texts = sum(len(name) + len(one.sql) for kept in named for name, one in kept.items())
         typed = (*self.statements.values(), *(portal.statement for portal in self.portals.values()))
         held = texts + TYPE_BYTES * sum(len(statement.types) for statement in typed)
+        held += COLUMN_BYTES * sum(map(len, self._schemas()))
         for portal in self.portals.values():
             held += FORMAT_BYTES * len(portal.formats)
             if self.statements.get(portal.statement.name) is not portal.statement:  # only the portal keeps it
                 held += len(portal.statement.name) + len(portal.statement.sql)
         if count >= KEPT_MAX or held + size > KEPT_BYTES_MAX:
             raise BadInput("statement", f"a connection keeps at most {KEPT_MAX} statements, of {KEPT_BYTES_MAX} bytes")
+
+    def _schemas(self) -> Iterable[pa.Schema]:
+        """The columns that are kept, each list of them once."""
+        told = (*self.described.values(), *(portal.described for portal in self.portals.values()))
+        return {id(one.schema): one.schema for one in told if one and one.schema is not None}.values()
+
+    def told(self, sql: str, schema: pa.Schema | None) -> Described:
+        """What is kept of the columns of a statement. Many have the same, and share them."""
+        if schema is not None:
+            schema = next((one for one in self._schemas() if one.equals(schema, check_metadata=True)), schema)
+        return Described(sql, schema)
 
     def keep(self, parse: Parse) -> None:
         """Keep a statement, in place of one with the same name. Raises BadInput."""
@@ -94,7 +108,7 @@ class Kept:
 
     def note_columns(self, portal: Portal, schema: pa.Schema | None) -> None:
         """The client is told these columns of a portal. JDBC reads later portals of its statement by them, too."""
-        portal.described = Described(portal.sql, schema)
+        portal.described = self.told(portal.sql, schema)
         if schema is not None and self.statements.get(portal.statement.name) is portal.statement:
             self.described[portal.statement.name] = portal.described
 

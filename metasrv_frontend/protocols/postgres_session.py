@@ -60,7 +60,7 @@ from metasrv_frontend.protocols.postgres_cancel import Cancel
 from metasrv_frontend.protocols.postgres_copy import ROWS_AT_ONCE, give_rows, take_rows
 from metasrv_frontend.protocols.postgres_drops import WaitingDrop
 from metasrv_frontend.protocols.postgres_errors import OtherColumns, Stopping, counted, refusal, warning
-from metasrv_frontend.protocols.postgres_kept import Described, Kept, Portal
+from metasrv_frontend.protocols.postgres_kept import Kept, Portal
 from metasrv_frontend.protocols.postgres_outcomes import Outcome, outcome_of, tag_of
 from metasrv_frontend.protocols.postgres_stream import Left, Stream
 from metasrv_frontend.query import Queries
@@ -204,7 +204,7 @@ class Session:
             self._stream.write(messages.parameter_description(kept.types))
             sql = with_stand_ins(kept.sql, kept.types)
             schema = await self._columns(sql)
-            self._kept.described[name] = Described(sql, schema)
+            self._kept.described[name] = self._kept.told(sql, schema)
             self._tell_columns(schema, ())
 
     def _tell_of(self, portal: Portal, schema: pa.Schema | None) -> None:

@@ -7,6 +7,7 @@ import struct
 from pathlib import Path
 
 import psycopg
+import pyarrow as pa
 import pytest
 
 from groundwork.core.errors import BadInput
@@ -65,6 +66,23 @@ def test_what_only_a_portal_keeps_is_counted(name: str, formats: int) -> None:
             kept.keep(Parse(name, "", ()))
             kept.bind(Bind(str(number), name, (), (), (1,) * formats), "")
             kept.forget("S", name)
+
+
+def test_the_columns_that_were_told_are_shared_and_counted() -> None:
+    """A thousand statements over a table of 900 columns took 180 MiB."""
+    kept = postgres_kept.Kept()
+
+    def prepare(name: str, last: str) -> None:
+        kept.keep(Parse(name, "", ()))
+        kept.bind(Bind("", name, (), (), ()), "")
+        kept.note_columns(kept.portal(""), pa.schema([(f"f{n}", pa.float64()) for n in (*range(900), last)]))
+
+    for number in range(200):
+        prepare(f"same{number}", "last")
+    assert kept.described["same0"].schema is kept.described["same199"].schema
+    with pytest.raises(BadInput, match="a connection keeps at most"):
+        for number in range(200):
+            prepare(f"other{number}", f"last{number}")
 
 
 def test_a_number_with_more_digits_than_any_column_takes() -> None:

@@ -1,9 +1,10 @@
 """What a memtable keeps of many small writes."""
 
 import pyarrow as pa
+import pytest
 
 from datanode_agent.core.memory import ENTRY_OVERHEAD_BYTES
-from datanode_agent.engine.memtable import PACK_PARTS, Live, Memtable, stack
+from datanode_agent.engine.memtable import COLUMN_BYTES, FEW_COLUMNS, PACK_COLUMNS, PACK_PARTS, Live, Memtable, stack
 from groundwork.core.arrow import arrow_schema
 from groundwork.core.table import Column, ColumnRole, Schema
 
@@ -35,3 +36,15 @@ def test_large_writes_stay_as_they_came() -> None:
     for write in writes:
         memtable.add(write, 1 << 20, 0.0)
     assert memtable.parts == writes
+
+
+@pytest.mark.parametrize("size_bytes", [16_000, 100_000], ids=["packed", "loose"])
+def test_the_columns_of_wide_writes_are_counted(size_bytes: int) -> None:
+    """Writes of a few rows and 300 columns took seven times what the memory budget knew of."""
+    memtable, batch = Memtable(), pa.record_batch({f"f{n}": [1.0] for n in range(300)})
+    for n in range(PACK_PARTS):
+        memtable.add(Live(batch, 1, n, 1), size_bytes, 0.0)
+    assert memtable.size_bytes >= PACK_PARTS * size_bytes + len(memtable.parts) * (300 - FEW_COLUMNS) * COLUMN_BYTES
+    if size_bytes == 16_000:
+        assert sum(isinstance(part, Live) for part in memtable.parts) * 300 < PACK_COLUMNS
+        assert memtable.size_bytes < 2 * PACK_PARTS * size_bytes

@@ -304,12 +304,14 @@ class RunningCluster:
                 await self._routes.changed(CHANGED_MS)
 
     async def add_database(self, database: Database) -> int:
-        """Where it is there without a time to live, it gets this one: the database public always is."""
+        """Where it is there without a time to live and without tables, it gets this one, as the database public may."""
         await self._routes.create_database(database.name, ttl_ms=database.ttl_ms, if_not_exists=True)
         there = self._routes.databases().get(database.name)  # as the leader has just said
         if there is not None and there.ttl_ms:
             return there.ttl_ms
         if database.ttl_ms:
+            if any(table.database == database.name for table in (await self.catalog()).tables.values()):
+                return 0  # somebody has made it meanwhile, and its rows are to stay
             await self._routes.set_database_options(database.name, ttl_ms=database.ttl_ms)
         return database.ttl_ms
 

@@ -36,7 +36,7 @@ _TYPES: dict[str, pa.DataType] = {
     "timestamp_us": pa.timestamp("us"),
     "timestamp_ns": pa.timestamp("ns"),
 }
-COLUMNS_KEPT_MAX = 100_000  # of all cached schemas together, since each version of a wide table is one of them
+COLUMNS_KEPT_MAX = 250_000  # of all cached schemas together, since each version of a wide table is one of them
 SECONDS_MAX = TIME_MAX // 1_000  # Parquet has no seconds, and keeps milliseconds
 END_OF_STREAM = b"\xff\xff\xff\xff\x00\x00\x00\x00"
 

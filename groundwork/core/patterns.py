@@ -9,20 +9,28 @@ import re
 
 PATTERN_CHARACTERS_MAX = 8 << 10  # the engine compiles it again for each batch of rows
 COMPILED_STEPS_MAX = 10_000
+SHORT_CHARACTERS_MAX = 200
 LIST_CHARACTERS_MAX, LIST_OPERATORS_MAX = 256 << 10, 3_000  # of a pattern without counts, such as a list of hosts
 _OPERATOR = re.compile(r"[?*+]|\\[pP]")
 _ESCAPE = re.compile(r"\\[pPx]\{[\w^]*+\}|\\.", re.DOTALL)  # each stands for one character
 _COUNT = re.compile(r"\{([0-9]{1,4})(?:,([0-9]{0,4}))?\}")
+_NO_COUNT = re.compile(r"\{(?![0-9]++(?:,[0-9]*+)?\})")  # such a brace stands for itself
 _BEHIND_ONE = re.compile(r"(?<=[\w\].])")  # character, or class of them
 # As Grafana writes the chosen values of a variable, ^(a|b)$, and as they come from Prometheus, ^(?s:a|b)$.
 _WORDS = re.compile(r"\^\((?:\?s?:)?(?:[\w :/@=,|-]|\\[^\w\s])*\)\$")
 
 
+def compiles_at_once(pattern: str) -> bool:
+    """In less time than the way to a worker takes, where it would wait behind writes."""
+    return len(pattern) <= SHORT_CHARACTERS_MAX and "{" not in pattern and "\\p" not in pattern.lower()
+
+
 def compiles_quickly(pattern: str) -> bool:
     """In the RE2 of Arrow, which nothing interrupts. It takes seconds for `x{0,1000}` a hundred times."""
-    if "{" not in pattern:
+    plain = _NO_COUNT.sub("x", _ESCAPE.sub("x", pattern))
+    if "{" not in plain:
         return len(pattern) <= LIST_CHARACTERS_MAX and len(_OPERATOR.findall(pattern)) <= LIST_OPERATORS_MAX
-    return steps_of_pattern(_ESCAPE.sub("x", pattern)) <= COMPILED_STEPS_MAX
+    return steps_of_pattern(plain) <= COMPILED_STEPS_MAX
 
 
 def steps_of_pattern(pattern: str) -> float:

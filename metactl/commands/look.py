@@ -229,7 +229,7 @@ def _of_site(client: Metasrv, site: str, now: admin_pb2.StatusReply) -> list[str
         return []
     worst = sorted(nodes, key=lambda node: (node.status == "up", -node.silent_ms))[:NODES_EXPLAINED_MAX]
     told = (client.explain(node_id=node.node_id).sentences for node in worst)
-    verdicts = sorted(next(said for said in sentences if said != NO_LEADER) for sentences in told)
+    verdicts = sorted({next(said for said in sentences if said != NO_LEADER) for sentences in told})
     return [*of_site(now, site), *verdicts, *(_of_replica(name, now)[0] for name in replicas)]
 
 

@@ -176,11 +176,16 @@ def of_site(status: admin_pb2.StatusReply, site: str) -> list[str]:
     if lost := _sites(status).get(site):
         return [f"{lost.what}.", f"What to do: {lost.cure}."]
     nodes = [node for node in status.nodes if site_of(node.locality) == site]
-    up = [node for node in nodes if node.status == "up" and node.silent_ms < status.lease_ms]
     if not status.leader_id:
         return [f"Nobody knows how {site} is, since no replica of metasrv leads."]
-    regions = regions_said(sum(node.regions for node in up))
-    return [f"{site} has {len(up):,} of {counted(len(nodes), 'datanode')} up, with {regions}."]
+    if not nodes:
+        return [f"{site} has no datanodes."]
+    heard = [node for node in nodes if node.status not in AWAY and node.silent_ms < status.lease_ms]
+    regions = sum(node.regions for node in heard)
+    count = f"{len(heard):,} of {counted(len(nodes), 'datanode')}"
+    said = [f"In {site}, metasrv hears {count}, with {regions_said(regions)}."]
+    silent = sum(node.regions for node in nodes) - regions
+    return [*said, f"The silent ones have {regions_said(silent)}."] if silent else said
 
 
 def _sites(status: admin_pb2.StatusReply) -> dict[str, Finding]:

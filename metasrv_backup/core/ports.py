@@ -129,7 +129,7 @@ class Cluster(Protocol):
         ...
 
     async def add_database(self, database: Database) -> int:
-        """Without its views. One that is there keeps a time to live that it has; returns the one that counts now."""
+        """Without its views. One that has a time to live or tables stays as it is; returns the time that counts."""
         ...
 
     async def add_view(self, database: str, view: View) -> None:

@@ -14,6 +14,7 @@ from starlette.routing import Route
 
 from groundwork.client.routes import RouteClient
 from groundwork.core.errors import BadInput, MetasrvError
+from groundwork.core.patterns import compiles_at_once
 from groundwork.core.ports import Clock
 from groundwork.core.table import Table
 from groundwork.protos.prometheus.v1 import remote_pb2 as wire
@@ -146,9 +147,10 @@ class PrometheusApi:
         return Found(metric, found.body)
 
     async def _matched(self, match: Callable[[], T], query: wire.Query, asker: Asker) -> T:
-        """On a worker where the query has patterns. Raises BadInput, Gone, Unknown."""
+        """On a worker where the query has patterns that take some time. Raises BadInput, Gone, Unknown."""
         await give_way(self._clock, asker.gone, asker.until_ms)
-        return await self._ingest.worked(LONG_BYTES if patterns_in(query.matchers) else 0, match)
+        is_slow = patterns_in(query.matchers) and not all(compiles_at_once(one.value) for one in query.matchers)
+        return await self._ingest.worked(LONG_BYTES if is_slow else 0, match)
 
     def _too_large(self) -> BadInput:
         most = f"{self._config.query_bytes_max:,} bytes (query_bytes_max)"

@@ -125,6 +125,7 @@ def test_a_pattern_that_takes_long_to_compile() -> None:
         prometheus.metrics_of([CPU], [LabelMatcher(type=LabelMatcher.RE, name="__name__", value="x{0,1000}" * 100)])
     with pytest.raises(BadInput, match="shorten it"):
         prometheus.metrics_of([CPU], [LabelMatcher(type=LabelMatcher.RE, name="__name__", value="x?" * 40_000)])
+    assert prometheus.metrics_of([CPU], [LabelMatcher(type=LabelMatcher.RE, name="__name__", value=r"[^{}]+|\{id\}")])
     chosen = "|".join(f"host{n}.example.org" for n in range(2_000))  # as a dashboard writes a long list
     assert prometheus.metrics_of(
         [CPU], [LabelMatcher(type=LabelMatcher.RE, name="__name__", value=f"({chosen}|cpu).*")]

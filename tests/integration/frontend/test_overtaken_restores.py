@@ -50,10 +50,11 @@ async def test_p1_restored_rows_outlive_a_database_that_was_made_meanwhile(tmp_p
         assert await w.rows("SELECT x FROM d.t") == [[1]]
 
 
-async def test_p1_a_database_that_was_made_meanwhile_keeps_its_time_to_live(tmp_path: Path) -> None:
+@pytest.mark.parametrize("ttl", ["365d", "forever"])
+async def test_p1_a_database_that_was_made_meanwhile_keeps_its_time_to_live(tmp_path: Path, ttl: str) -> None:
     """P1: it got the shorter one of the backup, which took the rows of its new table."""
     async with _dropped(tmp_path, "7d") as (w, one):
-        made = f"CREATE DATABASE d WITH (ttl = '365d'); CREATE TABLE d.new {COLUMNS}; INSERT INTO d.new {_row(30)}"
+        made = f"CREATE DATABASE d WITH (ttl = '{ttl}'); CREATE TABLE d.new {COLUMNS}; INSERT INTO d.new {_row(30)}"
         one.cluster.before_database = lambda: _do(w, made)
         await one.restore("d")
         assert await w.rows("SELECT x FROM d.new") == [[1]]

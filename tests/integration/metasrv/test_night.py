@@ -92,6 +92,7 @@ async def test_a_table_on_a_dead_datanode_is_not_said_to_take_writes(tmp_path: P
             "0 of 2 regions of cpu take reads and writes.",
             "Region 1.0 takes no writes: dn-1, which has it, is silent.",
         ]
+        assert "The silent ones have 2 regions." in (await _metactl(service, "explain", "site-1")).output
 
 
 async def test_a_site_is_explained_by_its_datanodes(tmp_path: Path) -> None:
@@ -101,7 +102,7 @@ async def test_a_site_is_explained_by_its_datanodes(tmp_path: Path) -> None:
             async with datanode(service.config.listen, name, site="far") as gone:
                 await gone.nodes.Release(ReleaseRequest(sender=gone.sender, witness="its host"))
         near, far = [(await _metactl(service, "explain", site)).output for site in ("near", "far")]
-    assert near.startswith("near has 1 of 1 datanode up, with 0 regions.\ndn-1 "), near
+    assert near.startswith("In near, metasrv hears 1 of 1 datanode, with 0 regions.\ndn-1 "), near
     assert far.startswith("far is lost: nothing there answers (dn-2, dn-3)"), far
     assert ("\ndn-2 " in far, "\ndn-3 " in far, "dn-1" in far) == (True, True, False), far
 

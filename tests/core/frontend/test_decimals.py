@@ -49,6 +49,14 @@ def test_a_tiny_number_is_refused_and_does_not_end_the_process(text: str) -> Non
     assert list(fitting(rows, (column, TIME), refusals).times_ns) == [2]
 
 
+def test_no_more_places_are_dropped_than_arrow_can() -> None:
+    """It has powers of ten for 38 of them."""
+    column = Column("d", "decimal(10,2)", ColumnRole.FIELD)
+    assert column_array(["'0e-40'"], column, "UTC", 0).to_pylist() == [0]
+    with pytest.raises(BadValue, match="too many digits behind its point"):
+        column_array(["'0e-41'"], column, "UTC", 0)
+
+
 def test_a_decimal_is_compared_with_the_number_that_is_written() -> None:
     """The engine reads 8.2 as a float, and makes 8.199999999999999 of that. Beside a float it stays one."""
     table = Table(1, "t", Schema(1, (TIME, Column("d", "decimal(18,2)", ColumnRole.FIELD))), (), 1)

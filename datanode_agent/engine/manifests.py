@@ -8,9 +8,11 @@ had been freed, put there by another late owner.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from typing import TypeVar
 
+import msgspec
 import structlog
 
 from datanode_agent.engine.context import Context
@@ -25,13 +27,16 @@ from groundwork.core.manifest import (
     manifests_among,
     version_of,
 )
+from groundwork.core.table import Table
 from groundwork.objects import generations
+from groundwork.objects.batches import BODY_BYTES_MAX
 from groundwork.objects.manifests import newest_manifest
 from groundwork.runtime.retry import while_unavailable
 
 log = structlog.get_logger()
 T = TypeVar("T")
 MANIFESTS_KEPT_MIN = 2
+LARGE_MAX = 4  # manifests of large tables that are read or put at once: each has the whole table, of up to megabytes
 
 
 class Fenced(MetasrvError):
@@ -43,13 +48,25 @@ class Manifests:
 
     def __init__(self, context: Context) -> None:
         self._context = context
+        self._large = asyncio.Semaphore(LARGE_MAX)
+        self._measured: tuple[Table | None, int] = None, 0  # the last table, and its bytes
+
+    def _room(self, table: Table | None) -> AbstractAsyncContextManager[None]:
+        """What is held while a manifest with this table is in memory."""
+        if table is not self._measured[0]:
+            self._measured = table, len(msgspec.json.encode(table))
+        return self._large if self._measured[1] > BODY_BYTES_MAX else nullcontext()
+
+    async def _read(self, region_id: int, at_least: int) -> Manifest | None:
+        async with self._room(self._context.table(region_id)):
+            return await newest_manifest(self._context.store, region_id, at_least)
 
     async def newest(self, region_id: int, at_least: int = 0) -> Manifest | None:
         """The newest version, or None before the first. Waits for as long as the store is unavailable.
 
         `at_least` is a version known to exist: the listing then begins behind it. Raises Damaged, NewerFormat.
         """
-        look = partial(newest_manifest, self._context.store, region_id, at_least)
+        look = partial(self._read, region_id, at_least)
         return await self._patiently(look, "manifest_read_waits", region_id, at_least)
 
     async def newest_in_turn(self, region_id: int, at_least: int, slots: asyncio.Semaphore) -> Manifest | None:
@@ -57,7 +74,7 @@ class Manifests:
 
         async def look() -> Manifest | None:
             async with slots:
-                return await newest_manifest(self._context.store, region_id, at_least)
+                return await self._read(region_id, at_least)
 
         return await self._patiently(look, "manifest_read_waits", region_id, at_least)
 
@@ -81,7 +98,11 @@ class Manifests:
 
         Waits for as long as the store is unavailable.
         """
-        create = partial(self._create, manifest, encode_manifest(manifest))
+
+        async def create() -> Manifest | None:
+            async with self._room(self._context.table(manifest.region) or manifest.table):
+                return await self._create(manifest, encode_manifest(manifest))
+
         attempt = partial(slot.attempt, create) if slot else create
         return await self._patiently(attempt, "manifest_put_waits", manifest.region, manifest.version)
 

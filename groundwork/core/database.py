@@ -11,7 +11,7 @@ VIEW_CHARS_MAX = 50_000
 VIEWS_CHARS_MAX = 2_000_000  # of all databases: whoever watches routes is sent them together
 
 
-class View(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class View(msgspec.Struct, frozen=True, forbid_unknown_fields=True, weakref=True):
     """A query with a name, which is run again each time that somebody reads it."""
 
     name: Name

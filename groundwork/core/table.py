@@ -92,6 +92,8 @@ class Schema(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def as_stored(self) -> "Schema":
         """As datanodes know it: under the names that columns have in files."""
+        if not any(c.stored for c in (*self.columns, *self.past)):
+            return self
         columns, past = (
             tuple(replace(c, name=c.stored_name, stored="") for c in some) for some in (self.columns, self.past)
         )

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from typing import cast
+from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
@@ -22,6 +23,7 @@ _ROLES = frozenset(int(role) for role in ColumnRole)
 _ORDER_KINDS = {int(kind): kind for kind in OrderKind}
 HINDRANCE_BYTES_MAX = 600  # a whole heartbeat has to fit into 4 KiB
 STORES_MAX, ADDRESS_MAX = 3, 100
+_VIEWS = WeakKeyDictionary[View, types_pb2.View]()  # each is encoded once, and kept for as long as it lives
 RELEASE_MAX = 40  # characters that are kept of the name of one
 
 
@@ -123,7 +125,7 @@ def ranges_from_wire(told: types_pb2.Ranges) -> Ranges:
 
 
 def database_to_wire(database: Database) -> types_pb2.Database:
-    return types_pb2.Database(name=database.name, ttl_ms=database.ttl_ms, views=map(view_to_wire, database.views))
+    return types_pb2.Database(name=database.name, ttl_ms=database.ttl_ms, views=map(_kept_view, database.views))
 
 
 def database_from_wire(database: types_pb2.Database) -> Database:
@@ -132,6 +134,13 @@ def database_from_wire(database: types_pb2.Database) -> Database:
 
 def view_to_wire(view: View) -> types_pb2.View:
     return types_pb2.View(name=view.name, query=view.query, columns=map(column_to_wire, view.columns))
+
+
+def _kept_view(view: View) -> types_pb2.View:
+    """Each change of a database tells of all views, and those may have 70,000 columns together."""
+    if (message := _VIEWS.get(view)) is None:
+        message = _VIEWS[view] = view_to_wire(view)
+    return message
 
 
 def view_from_wire(view: types_pb2.View) -> View:

@@ -17,6 +17,7 @@ from metasrv.core.replicated.state import ClusterState
 
 WORK_MAX = 2 * PARTITIONS_MAX  # in regions and columns: the largest table has room beside many small ones
 CHANGE_WORK = 20  # the smallest change takes as long as so many regions
+COPIED_COLUMNS = 10  # so many columns of views take as long as one region: they are encoded already
 WAITING_MAX = 2_048
 Change = pb.CreateTableRequest | pb.WidenTableRequest | pb.AlterTableRequest | pb.DropTableRequest | pb.DatabaseRequest
 
@@ -24,7 +25,8 @@ Change = pb.CreateTableRequest | pb.WidenTableRequest | pb.AlterTableRequest | p
 def work_of(state: ClusterState, request: Change) -> int:
     """What a change and its answer go through. An answer has the whole table, or all databases with their views."""
     if isinstance(request, pb.DatabaseRequest):
-        told = sum(1 + len(database.views) for database in state.databases.values())
+        views = [view for database in state.databases.values() for view in database.views]
+        told = len(state.databases) + len(views) + sum(len(view.columns) for view in views) // COPIED_COLUMNS
         has_tables = request.WhichOneof("change") in ("set_options", "drop", "drop_empty")
         return CHANGE_WORK + told + (len(state.regions) if has_tables else 0)
     table = state.table_named(request.name, request.database or DATABASE)

@@ -24,16 +24,18 @@ class WidenTable(Command, frozen=True, kw_only=True):
         fresh: list[Column] = []
         ever = [*table.schema.columns, *table.schema.past]
         version, number = table.schema.version + 1, 1 + max(column.number for column in ever)
+        held, taken = {c.name: c for c in table.schema.columns}, {c.stored_name for c in ever}
         for column in self.columns:
-            known = table.schema.column(column.name)
+            known = held.get(column.name)
             if known and (known.type, known.role) != (column.type, column.role):
                 raise CommandRefused(
                     f"column {column.name} of {self.name} is a {known.role.name.lower()} of type {known.type}, "
                     f"not a {column.role.name.lower()} of type {column.type}"
                 )
             if not known:
-                stored = _free_name(column.name, version, {c.stored_name for c in (*ever, *fresh)})
+                stored = _free_name(column.name, version, taken)
                 fresh.append(replace(column, since_version=version, number=number + len(fresh), stored=stored))
+                taken.add(fresh[-1].stored_name)
         if not fresh:
             return table.table_id
         if table.partitions > 1 and not table.partition_columns and any(c.role is ColumnRole.TAG for c in fresh):

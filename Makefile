@@ -62,12 +62,13 @@ test-slow: $(STAMP) ## the tests that take several seconds each: wide searches, 
 services: ## get the servers that some tests run against: S3, a proxy that delays, Kafka, etcd (needs Go, Java and Maven)
 	@nice -n 19 $(PYTHON) -m tests.services.provision
 
-# Its parts often wait, so they run side by side. Each prints its lines when it has ended.
+# The simulator comes first, since it needs the processors. The other parts often wait, so they run side by side.
+# Each prints its lines when it has ended.
 test-services: $(STAMP) ## hold real servers (S3, Kafka, etcd) to the contracts of what they stand in for; play the disasters of three sites
+	@METASRV_SEEDS=1 $(PYTEST) -n $(WORKERS) tests/sim/traps/test_disasters.py
 	@$(MAKE) --no-print-directory --jobs=3 --output-sync --keep-going test-disasters test-kafka test-s3-etcd
 
 test-disasters: $(STAMP) ## play the disasters of three sites on processes, each site in a network of its own
-	@METASRV_SEEDS=1 $(PYTEST) tests/sim/traps/test_disasters.py $(ARGS)
 	@$(DISASTERS) $(ARGS)
 
 # On a machine that is busy a broker takes minutes to start.

@@ -24,6 +24,7 @@ def kafka_settings(data: Path, port: int, controller_ports: Sequence[int], numbe
     """The text of server.properties of broker `number`, of as many as there are controllers.
 
     Topics are made by whoever asks for them, as is Kafka's default. A broker is missed after three seconds, not nine.
+    One that is alone has a minute: nobody could take its place, and on a busy machine it would miss itself.
     """
     copies = len(controller_ports)
     voters = ",".join(f"{n}@127.0.0.1:{at}" for n, at in enumerate(controller_ports, 1))
@@ -44,7 +45,7 @@ listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL,CON
 log.dirs={data}
 offsets.topic.replication.factor={copies}
 offsets.topic.num.partitions=1
-{own_topics}broker.session.timeout.ms=3000
+{own_topics}broker.session.timeout.ms={3_000 if copies > 1 else 60_000}
 broker.heartbeat.interval.ms=500
 socket.send.buffer.bytes=-1
 socket.receive.buffer.bytes=-1

@@ -20,6 +20,9 @@ from groundwork.lanes.kafka.brokers import RECORD_BYTES_MAX, Brokers, told_as_a_
 from groundwork.lanes.kafka.partition import TRANSACTION_MS
 from groundwork.runtime.config import KafkaConfig
 
+# Kafka has missed the heartbeats of all brokers for a moment. Only these words tell that from too few brokers.
+ALL_MISSED = "All brokers are currently fenced"
+
 
 def settings_of(config: KafkaConfig) -> dict[str, str]:
     """What a topic says for itself, whatever the brokers' defaults are."""
@@ -166,9 +169,15 @@ class Topics:
         wanted = NewTopic(topic, 1, config.replication_factor, topic_configs=settings_of(config))
         answer = await admin.create_topics([wanted], validate_only=only_ask)
         _, code, message = answer.topic_errors[0]
-        error = for_code(code)
-        if error is InvalidReplicationFactorError:
-            raise BadInput("kafka.replication_factor", f"{config.replication_factor} cannot be had: {message}")
-        if error not in (NoError, TopicAlreadyExistsError):
-            refused = StoreUnavailable if error.retriable else StoreRefused
-            raise refused(f"Kafka makes no topic {topic}: {error.__name__}: {message or error.description}")
+        check_created(topic, config.replication_factor, code, message or "")
+
+
+def check_created(topic: str, copies: int, code: int, message: str) -> None:
+    """Judge the answer to the request for a topic. Raises BadInput, StoreRefused, StoreUnavailable."""
+    error = for_code(code)
+    is_passing = error.retriable or ALL_MISSED in message
+    if error is InvalidReplicationFactorError and not is_passing:
+        raise BadInput("kafka.replication_factor", f"{copies} cannot be had: {message}")
+    if error not in (NoError, TopicAlreadyExistsError):
+        refused = StoreUnavailable if is_passing else StoreRefused
+        raise refused(f"Kafka makes no topic {topic}: {error.__name__}: {message or error.description}")

@@ -185,7 +185,7 @@ def absent_values(parts: Sequence[Part], schema: Schema, columns: int) -> int:
 
 
 def _columns(rows: pa.RecordBatch | pa.Table) -> int:
-    """Those that are counted."""
+    """How many of its columns count against the memory budget."""
     return max(0, rows.num_columns - FEW_COLUMNS)
 
 

@@ -21,12 +21,12 @@ _WORDS = re.compile(r"\^\((?:\?s?:)?(?:[\w :/@=,|-]|\\[^\w\s])*\)\$")
 
 
 def compiles_at_once(pattern: str) -> bool:
-    """In less time than the way to a worker takes, where it would wait behind writes."""
+    """Whether it is so simple that the event loop may compile it. On a worker it would wait behind writes."""
     return len(pattern) <= SHORT_CHARACTERS_MAX and "{" not in pattern and "\\p" not in pattern.lower()
 
 
 def compiles_quickly(pattern: str) -> bool:
-    """In the RE2 of Arrow, which nothing interrupts. It takes seconds for `x{0,1000}` a hundred times."""
+    """Whether Arrow may be given it. Nothing interrupts its compiler, and some patterns take seconds."""
     plain = _NO_COUNT.sub("x", _ESCAPE.sub("x", pattern))
     if "{" not in plain:
         return len(pattern) <= LIST_CHARACTERS_MAX and len(_OPERATOR.findall(pattern)) <= LIST_OPERATORS_MAX

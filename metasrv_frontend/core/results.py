@@ -156,7 +156,7 @@ def as_file(stream: bytes, form: str) -> bytes:
             pa.csv.write_csv(pa.Table.from_arrays(list(map(_in_csv, table.columns)), table.column_names), sink)
         else:
             pa.parquet.write_table(table, sink, write_page_checksum=True)
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError, OSError) as error:  # the last is how Parquet refuses a type
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError, OSError) as error:  # Parquet refuses some types by OSError
         raise QueryFailed(Code.UNSUPPORTED, f"{form} cannot hold a column ({error}): cast it to text") from error
     return sink.getvalue()
 

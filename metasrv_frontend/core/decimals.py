@@ -1,5 +1,6 @@
-"""Casts to decimal numbers, which Arrow lets wrap around at 128 bits without a word."""
+"""Casts to decimal numbers, which Arrow lets wrap around at 128 bits without a word, and their texts."""
 
+from decimal import Decimal
 from typing import Any
 
 import pyarrow as pa
@@ -44,3 +45,13 @@ def _check_fractions(texts: "pa.Array[Any]", scale: int) -> None:
     wrong = texts.filter(is_tiny.fill_null(True))  # Arrow also takes 1e0xF0000000
     if len(wrong):
         raise pa.ArrowInvalid(f"{str(wrong[0])[:50]} is no number, or has too many digits behind its point")
+
+
+def decimal_texts(numbers: Any) -> Any:
+    """The texts of decimal numbers, without an exponent. Arrow writes the zero of a DECIMAL(38,10) as 0E-10."""
+    texts = numbers.cast(pa.string())
+    odd = pc.unique(texts.filter(pc.match_substring(texts, "E")))
+    if not len(odd):
+        return texts
+    plain = pa.array([format(Decimal(text), "f") for text in odd.to_pylist()])
+    return pc.coalesce(plain.take(pc.index_in(texts, odd)), texts)

@@ -4,6 +4,7 @@ import enum
 import io
 import math
 from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
 from itertools import islice
 from typing import Any
 
@@ -225,6 +226,8 @@ def _json_value(value: Any) -> Any:
         return value
     if isinstance(value, float):
         return value if math.isfinite(value) else None
+    if isinstance(value, Decimal):
+        return format(value, "f")  # or a zero would be 0E-10
     if isinstance(value, bytes):
         return value.hex()
     if isinstance(value, list):

@@ -9,7 +9,7 @@ import pyarrow.compute
 
 from groundwork.core.arrow import arrow_schema, arrow_type
 from groundwork.core.table import TIME_UNITS_NS, Column, Schema
-from metasrv_frontend.core.decimals import checked_cast
+from metasrv_frontend.core.decimals import checked_cast, decimal_texts
 from metasrv_frontend.core.early_times import check_years, cut_to
 from metasrv_frontend.core.session import UTC
 from metasrv_frontend.core.sql.errors import BadValue, NoColumn, SqlSyntax
@@ -147,6 +147,8 @@ def _fitted(array: "pa.Array[Any]", column: Column, zone: str) -> "pa.Array[Any]
         if zone != UTC and pa.types.is_date(array.type) and column.type in TIME_UNITS_NS:  # its first moment there
             begins = pc.assume_timezone(array.cast(pa.timestamp("s")), zone, ambiguous="earliest", nonexistent="latest")
             array = begins.cast(pa.timestamp("s"))
+        if column.type == "string" and pa.types.is_decimal(array.type):
+            array = decimal_texts(array)
         # Arrow makes 19.990000000000002 of the decimal 19.99, and does not look at what it takes for JSON.
         by_text = pa.types.is_decimal(array.type) if "float" in column.type else column.type == "json"
         if by_text or (_is_text(array.type) and column.type != "string"):

@@ -16,7 +16,7 @@ from sqlglot import exp
 
 from groundwork.core.arrow import arrow_type
 from groundwork.core.table import TIME_UNITS_NS, Column, ColumnRole, ColumnType
-from metasrv_frontend.core.decimals import checked_cast
+from metasrv_frontend.core.decimals import checked_cast, decimal_texts
 from metasrv_frontend.core.early_times import fit_for_text
 from metasrv_frontend.core.line_values import TIME_NS_MAX
 from metasrv_frontend.core.sql.errors import BadValue, Unsupported
@@ -89,10 +89,14 @@ def plain_of(scalar: "pa.Scalar[Any]") -> str:
         return NULL
     if pa.types.is_binary(kind) or pa.types.is_large_binary(kind) or pa.types.is_binary_view(kind):
         return f"'\\x{scalar.as_py().hex()}'"
-    if pa.types.is_timestamp(kind):
-        scalar = fit_for_text(pa.repeat(cast(Any, scalar), 1))[0]
     try:
+        if pa.types.is_timestamp(kind):
+            scalar = fit_for_text(pa.repeat(cast(Any, scalar), 1))[0]
+        elif pa.types.is_decimal(kind):
+            scalar = decimal_texts(pa.repeat(cast(Any, scalar), 1))[0]
         text = str(scalar.cast(pa.string()).as_py())
+    except pa.ArrowInvalid as error:
+        raise BadValue(f"a value of the type {kind} cannot be read: {error}") from error
     except pa.ArrowNotImplementedError as error:
         raise BadValue(f"no column takes a value of the type {kind}: give it as text or as a number") from error
     return text if pa.types.is_integer(kind) else "'" + text.replace("'", "''") + "'"

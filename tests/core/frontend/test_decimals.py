@@ -1,5 +1,6 @@
 """Decimal numbers are stored and compared with all their digits."""
 
+import json
 from decimal import Decimal
 
 import pyarrow as pa
@@ -9,11 +10,12 @@ from groundwork.core.table import Column, ColumnRole, Schema, Table
 from metasrv_frontend.core.fitting import fitting
 from metasrv_frontend.core.line_protocol import parse_lines
 from metasrv_frontend.core.refusals import Refusals
+from metasrv_frontend.core.results import records
 from metasrv_frontend.core.session import Session, TableName
 from metasrv_frontend.core.sql.errors import BadValue
 from metasrv_frontend.core.sql.inserts import found_to_batch
 from metasrv_frontend.core.sql.statements import InsertQuery
-from metasrv_frontend.core.sql.values import column_array
+from metasrv_frontend.core.sql.values import column_array, plain_of
 from metasrv_frontend.query_engine.engine import QueryEngine
 from metasrv_frontend.query_engine.rewriting import for_the_engine
 from metasrv_frontend.query_engine.wire import Query
@@ -93,3 +95,15 @@ def test_a_float_is_stored_as_the_decimal_that_it_is_shown_as() -> None:
     found = pa.table({"d": given, "ts": range(len(given))})
     batch = found_to_batch(InsertQuery(TableName("", "t"), ("d", "ts"), ""), found, schema, "UTC", 0)
     assert batch["d"].to_pylist() == [*map(Decimal, stored), None]
+
+
+def test_small_numbers_are_written_without_an_exponent() -> None:
+    """The zero of a plain DECIMAL was 0E-10: in answers as JSON, and in a column of text that it was put into."""
+    texts = ["0.0000000000", "-0.0000000100", None, "1.5000000000", "0.0000000000"]
+    found = pa.table({"d": pa.array(texts).cast(pa.decimal128(38, 10))})
+    assert json.loads(records(found))["records"]["rows"] == [[text] for text in texts]
+    assert [plain_of(one) for one in found["d"]] == ["NULL" if text is None else f"'{text}'" for text in texts]
+    insert = InsertQuery(TableName("", "t"), ("d", "ts"), "")
+    schema = Schema(1, (Column("d", "string", ColumnRole.FIELD), TIME))
+    timed = found.append_column("ts", pa.array(range(5), pa.timestamp("ns")))
+    assert found_to_batch(insert, timed, schema, "UTC", 0)["d"].to_pylist() == texts

@@ -40,6 +40,13 @@ def test_the_text_of_a_time_whose_zone_was_odd_seconds_from_utc() -> None:
     assert _stored_s(read_rows(file, "csv", SCHEMA, 1 << 20)["ts"]) == seconds
 
 
+@pytest.mark.parametrize("second", [5, 1_800_000_000])
+def test_a_time_in_a_zone_that_does_not_exist_is_refused(second: int) -> None:
+    """The engine makes one with `arrow_cast`. That is the client's mistake, and no internal error."""
+    with pytest.raises(BadValue, match="Mars/Base"):
+        plain_of(pa.scalar(second, pa.timestamp("s", "Mars/Base")))
+
+
 def test_a_time_that_was_given_in_too_fine_a_unit_is_no_other_one() -> None:
     """As microseconds it would wrap around, the first to a day of 2018."""
     seconds = [1_697_102_000_000_000, 1_700_000_000_000, 253_402_300_800, 1]

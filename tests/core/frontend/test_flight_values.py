@@ -167,3 +167,12 @@ def test_a_time_that_has_no_text_is_refused() -> None:
     """A column of text got Arrow's complaint as its value."""
     with pytest.raises(BadInput, match="out of range"):
         with_values(INSERT, pa.table({"a": pa.array([2**62], pa.timestamp("s"))}))
+
+
+def test_values_that_python_cannot_hold_are_refused() -> None:
+    """Neither of them fails with a ValueError, so each ended as an internal error."""
+    one = pa.py_buffer((1).to_bytes(16, "little"))
+    tiny = pa.Array.from_buffers(pa.decimal128(5, 20_000), 1, [None, one])  # type: ignore[list-item]
+    for values in tiny, pa.array([[5]], pa.list_(pa.timestamp("s", "Mars/Base"))):
+        with pytest.raises(BadInput, match="out of range"):
+            with_values(INSERT, pa.table({"a": values}))

@@ -46,6 +46,7 @@ class Network:
         self._dialled: dict[str, Stream] = {}
         self._incoming: dict[str, Stream] = {}
         self._said: dict[str, tuple[Sequence[pb.Message], bytes]] = {}  # by peer: the last, if it is short
+        self._refusals = dict.fromkeys(config.others, "")  # why the last try to dial each was refused
         self._running = False
         self._origin = ""  # a replica that was filled by the others has none
         self._history: History | None = None
@@ -97,6 +98,10 @@ class Network:
             log.warning("raft_stream_cut", peer=peer, reason="it takes too little: its queue is full")
             stream.abort()
 
+    def why_all_refuse(self) -> str:
+        """One of the reasons, where every other replica refuses this one; else empty."""
+        return min(self._refusals.values(), default="")
+
     def backlog(self, peer: str) -> int:
         """The bytes that wait for a peer."""
         stream = self._dialled.get(peer)
@@ -119,6 +124,7 @@ class Network:
                 refused = str(error)
             else:
                 reported = ""  # the next certificate ends with the same words
+            self._refusals[peer] = refused
             if refused and refused != reported:
                 reported = refused
                 log.warning("raft_peer_refused", peer=peer, address=address, reason=refused, means=_REFUSED)
@@ -136,7 +142,7 @@ class Network:
             if answer is None:
                 raise ConnectionResetError("it has not started, or is stopping")
             self._check_answer(answer, peer)
-            self._dialled[peer] = stream
+            self._dialled[peer], self._refusals[peer] = stream, ""
             self._linked(peer)
             while (answer := await answers.get()) is not None:
                 self._check_answer(answer, peer)

@@ -170,6 +170,8 @@ class EmbeddedRaft:
         """Who leads, as known here after the last turn."""
         if self._disk_hangs.is_set():  # it keeps its role until it has to write
             return self._leadership._replace(why_none=DISK_IS_LATE)
+        if self._leadership.leader_id is None and not self._leadership.why_none:
+            return self._leadership._replace(why_none=self._network.why_all_refuse())
         return self._leadership
 
     def counts(self) -> bool:

@@ -178,7 +178,9 @@ def _explained(client: Metasrv, subject: str, tls: TlsConfig | None) -> admin_pb
                 raise
             if subject not in by_name(client.tables()):
                 if sentences := _of_site(client, subject, now):
-                    return _stores_first(admin_pb2.ExplainReply(sentences=sentences), _of_stores(now, tls), now)
+                    if (found := _of_stores(now, tls)) and not hindrance(found):
+                        sentences.append(f"Of all stores: {summary(found, now)}.")
+                    return _stores_first(admin_pb2.ExplainReply(sentences=sentences), found, now)
                 if not (sentences := _of_namesakes(subject, now, tls)):
                     raise
                 return admin_pb2.ExplainReply(sentences=sentences)

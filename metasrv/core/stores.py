@@ -231,9 +231,11 @@ def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:
     names = {reply.node_id for reply in answered}
     return [
         f"{reply.node_id} has not reached {site.node_id} for {lasting(site.ms)}"
+        if site.node_id in names
+        else f"{reply.node_id} names {site.node_id} in `peers`, and no store has that name: correct it there"
         for reply in answered
         for site in reply.away
-        if site.node_id in names and site.ms >= UNHEARD_MS
+        if (site.node_id in names or len(names) == STORES) and site.ms >= UNHEARD_MS
     ]
 
 

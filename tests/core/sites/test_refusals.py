@@ -211,3 +211,12 @@ def test_two_stores_that_work_together_are_not_given_up_unseen(stranger: str) ->
     assert "store-2 and store-3 work together. If they have the newest rows, give the third" in told(found)
     found["store-1"].leader_id = "store-1"  # with two new hosts
     assert "delete no folder" in told(found)
+
+
+def test_p1_no_site_may_be_lost_while_a_store_has_a_wrong_name_in_its_peers() -> None:
+    """P1: store-2 calls store-1 `store-4`. Both follow store-3, and were no majority once that was lost."""
+    found = {at: StatusReply(node_id=name, leader_id="store-3") for name, at in PEERS.items()}
+    found[PEERS["store-2"]].away.add(node_id="store-4", address=PEERS["store-1"], ms=9_000)
+    assert told(found) == (
+        "no other site may be lost now: store-2 names store-4 in `peers`, and no store has that name: correct it there"
+    )

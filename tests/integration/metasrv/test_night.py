@@ -367,4 +367,5 @@ async def test_explain_tells_of_all_that_have_the_name(tmp_path: Path) -> None:
         assert ("is a replica of metasrv" in said, "Of all stores" in said) == (True, True), said
         async with datanode(config.listen, "store-1"):
             said = (await _metactl(service, "explain", "store-1")).output
+            assert "Of all stores" in (await _metactl(service, "explain", "site-1")).output, "a site has a store, too"
         assert all(part in said for part in ("open lanes", "is a replica of metasrv", "Of all stores")), said

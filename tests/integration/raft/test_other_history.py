@@ -46,6 +46,7 @@ def test_p1_a_log_that_began_anew_is_not_joined_to_the_former(tmp_path: Path, me
                 "each link is refused",
             )
         assert (first.leadership().leader_id, cluster.fatal) == (None, [])
+        assert "Keep the other folders" in first.leadership().why_none, "`stores` and `doctor` show that"
         await cluster.stop_all()
         await _write(cluster, tmp_path / "right", [b"later"])
         assert cluster.machines[NAMES[0]].commands == [*RIGHT, b"later"]

@@ -10,6 +10,7 @@ import grpc
 from groundwork.core.consensus import DISK_HANGS, Consensus
 from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.core.manifest import is_manifest
+from groundwork.objects import generations
 from groundwork.objects.keys import METADATA, check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsServicer, OperatorsServicer, SitesServicer
@@ -33,6 +34,10 @@ LISTED_MAX = 5_000  # in one answer: each takes a way to the leader and back, an
 # Messages with several creates that are committed at once. The leader takes only so many commands and calls,
 # and an append waits for all that came before it.
 SHARED_CREATES_MAX = 4
+EMPTY = (
+    "the stores have become empty, so they refuse programs that knew them before. Stop them, and give each site its"
+    " former data_dir, or mount its disk. If you have emptied them on purpose, restart this program"
+)
 
 
 class Objects(ObjectsServicer):
@@ -47,9 +52,20 @@ class Objects(ObjectsServicer):
         self._names = {address: name for name, address in peers.items()} | {"": ""}
         self._cluster_id, self._generation = cluster_id, generation
         self._shared_creates = asyncio.Semaphore(SHARED_CREATES_MAX)
+        self._has_begun = False
+
+    async def _check_begun(self, has_begun: bool) -> None:
+        """Raise StoreUnavailable where the client has seen a marker of a generation, and the stores have none."""
+        if has_begun and not self._has_begun:
+            if not self._machine.names.under(generations.PREFIX, "", 1):
+                await self._agreement.caught_up()  # this site alone may be new, or behind
+                if not self._machine.names.under(generations.PREFIX, "", 1):
+                    raise StoreUnavailable(EMPTY)
+            self._has_begun = True  # markers are never deleted
 
     async def Create(self, request: pb.CreateRequest, context: Any) -> pb.CreateReply:
         _check_count("also", request.also)
+        await self._check_begun(request.has_begun)
         taken = [self._checked(request)]
         with contextlib.suppress(BadInput, StoreUnavailable):  # that one is not begun: sent by itself, it is told why
             taken.extend(map(self._checked, request.also))
@@ -74,6 +90,7 @@ class Objects(ObjectsServicer):
         self._agreement.check_disk()
         if not first.size:
             raise BadInput("size", "an empty body is created, and not put in pieces")
+        await self._check_begun(first.has_begun)
         self._neighbours.check_room()
         # A file is named after this site's place in the log. Far behind the others, it would be too old from the start.
         is_behind = self._neighbours.missed(self._machine.names.revision) != 0
@@ -116,6 +133,7 @@ class Objects(ObjectsServicer):
             return pb.GetReply()
         _check_count("keys", request.keys)
         without = self._store_at(request.without)
+        await self._check_begun(request.has_begun)
         await self._agreement.caught_up()
         await self._copies.second_look.at(request.keys)
         reply, left, wanted = pb.GetReply(), GET_BYTES_MAX, list[tuple[str, Body, pb.Found]]()
@@ -148,6 +166,7 @@ class Objects(ObjectsServicer):
 
     async def Read(self, request: pb.ReadRequest, context: Any) -> AsyncIterator[pb.Piece]:
         without = self._store_at(request.without)
+        await self._check_begun(request.has_begun)
         await self._agreement.caught_up()
         await self._copies.second_look.at([request.key])
         body = self._machine.names.find(request.key)
@@ -179,6 +198,7 @@ class Objects(ObjectsServicer):
     async def List(self, request: pb.ListRequest, context: Any) -> pb.ListReply:
         _check_count("also", request.also)
         check_prefix(request.prefix)
+        await self._check_begun(request.has_begun)
         await self._agreement.caught_up()
         keys = self._machine.names.under(request.prefix, request.start_after, LISTED_MAX)
         reply = pb.ListReply(
@@ -195,6 +215,7 @@ class Objects(ObjectsServicer):
 
     async def Delete(self, request: pb.DeleteRequest, context: Any) -> pb.DeleteReply:
         _check_count("keys", request.keys)
+        await self._check_begun(request.has_begun)
         await self._agreement.commit(Delete([check_key(key) for key in request.keys]))
         return pb.DeleteReply()
 

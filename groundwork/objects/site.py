@@ -29,6 +29,7 @@ class Meant(TypedDict):
     cluster_id: str
     generation: int
     no_later: bool
+    has_begun: bool  # the cluster has begun in them, so they are not empty
 
 
 class Site:

@@ -9,7 +9,8 @@ Calls go back to a store that failed once it has passed a trial, or when there i
 The first listing tells which cluster the stores belong to, and each later request names that cluster. So the store of
 another cluster, at a mistyped address, refuses writes that nobody would read. Datanodes and metasrv begin with a
 listing (generations.py). Requests also name the highest generation that a listing has told of. So the stores that
-were given up by `begin-again` refuse them, when they turn up again.
+were given up by `begin-again` refuse them, when they turn up again. Once a listing has shown that the cluster has
+begun, requests say that too. So three stores that were all started in empty folders refuse them.
 
 A later generation may lack the newest objects. A client that appends to a log must not write behind that hole. So its
 requests say that no later generation may answer them.
@@ -24,6 +25,7 @@ import grpc
 import grpc.aio
 
 from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, StoreUnavailable
+from groundwork.objects import generations
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.objects.link import Link
@@ -60,7 +62,8 @@ class SitesStore:
         alone_max: int = ALONE_MAX, cluster_id: str = "", appends: bool = False,
     ) -> None:  # fmt: skip
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
-        self._without, self._meant = without, Meant(cluster_id=cluster_id, generation=0, no_later=appends)
+        self._without = without
+        self._meant = Meant(cluster_id=cluster_id, generation=0, no_later=appends, has_begun=False)
         self._sites: list[Site] = []
         self._has_listed = False
         self.refusals_for_room = 0  # each store would have said the same, to anybody
@@ -182,6 +185,8 @@ class SitesStore:
             request = pb.ListRequest(prefix=prefix, start_after=after, **self._meant)
             reply = await self._lists.call(request, prefix)
             keys += reply.keys
+            if keys and prefix == generations.PREFIX:
+                self._meant = self._meant | {"has_begun": True}
             if not reply.more:
                 return keys
 

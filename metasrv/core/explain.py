@@ -107,7 +107,8 @@ def explain_region(
         f"Region {region_text(region_id)} of table {name} is {how} on {region.lane.node_id}, "
         f"lane {region.lane}, epoch {token_text(region.epoch)}.",
     ]
-    if phase is Phase.OPENING or (beat is not None and sst_folder(region_id) in beat.hindrance):
+    is_unwell = bool(inventory and (owner := inventory.get(region.lane.node_id)) and owner.why_unwell)
+    if phase is Phase.OPENING or is_unwell or (beat is not None and sst_folder(region_id) in beat.hindrance):
         now += _hindered(beat)
     if phase is Phase.LOST:
         now.append(f"Lane {region.lane} is over and no new owner is committed yet.")

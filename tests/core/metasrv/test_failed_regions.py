@@ -85,6 +85,18 @@ def test_p6_a_serving_region_is_explained_with_its_own_unreadable_file() -> None
         assert any(why in sentence for sentence in said) is (of_region == region_id)
 
 
+def test_p6_a_region_of_an_unwell_datanode_is_explained_with_the_answer_of_its_store() -> None:
+    """P6: all stores had become empty and said so. The explanation named only the age of a probe."""
+    world = three_nodes()
+    for agent in world.agents.values():
+        agent.append_age_ms = 60_000
+    world.run(1_000)
+    state, why = world.machine.state, "the stores have become empty"
+    [(region_id, region)] = state.regions.items()
+    beat = Heartbeat(region.lane.node_id, region.lane.incarnation, hindrance=why)
+    assert why in " ".join(explain_region(state, region_id, world.book.inventory(state, world.now_ms), beat))
+
+
 def test_the_plan_of_a_drain_knows_that_a_region_fails_to_open() -> None:
     """It named a move that never came."""
     world = three_nodes()

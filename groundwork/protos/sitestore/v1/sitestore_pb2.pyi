@@ -28,6 +28,7 @@ class CreateRequest(_message.Message):
     ALSO_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     body: _builtins.bytes
     cluster_id: _builtins.str
@@ -36,6 +37,8 @@ class CreateRequest(_message.Message):
     """here and below: the highest that a ListReply had. A store of a lower one must not answer"""
     no_later: _builtins.bool
     """here and below: neither must a store of a higher one, unless `generation` is 0"""
+    has_begun: _builtins.bool
+    """here and below: a ListReply had a marker of a generation. Stores without any must not answer"""
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateRequest]:
         """more of them, each as if it came by itself; only `key` and `body` count"""
@@ -49,10 +52,11 @@ class CreateRequest(_message.Message):
         also: _abc.Iterable[Global___CreateRequest] | None = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
+        has_begun: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "no_later", b"no_later"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "key", b"key", "no_later", b"no_later"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -96,6 +100,7 @@ class PutRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     piece: _builtins.bytes
     size: _builtins.int
@@ -103,6 +108,7 @@ class PutRequest(_message.Message):
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
+    has_begun: _builtins.bool
     def __init__(
         self,
         *,
@@ -112,10 +118,11 @@ class PutRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
+        has_begun: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "no_later", b"no_later", "piece", b"piece", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "key", b"key", "no_later", b"no_later", "piece", b"piece", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -131,6 +138,7 @@ class GetRequest(_message.Message):
     PING_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
     without: _builtins.str
     """the address of a store that is not asked for what this one lacks: as if it were lost"""
     cluster_id: _builtins.str
@@ -138,6 +146,7 @@ class GetRequest(_message.Message):
     """only whether this process answers and its disk does not hang: the leader is not asked"""
     generation: _builtins.int
     no_later: _builtins.bool
+    has_begun: _builtins.bool
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -149,10 +158,11 @@ class GetRequest(_message.Message):
         ping: _builtins.bool = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
+        has_begun: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "no_later", b"no_later", "ping", b"ping", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "keys", b"keys", "no_later", b"no_later", "ping", b"ping", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -221,6 +231,7 @@ class ReadRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     start: _builtins.int
     end: _builtins.int
@@ -230,6 +241,7 @@ class ReadRequest(_message.Message):
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
+    has_begun: _builtins.bool
     def __init__(
         self,
         *,
@@ -240,10 +252,11 @@ class ReadRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
+        has_begun: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "generation", b"generation", "key", b"key", "no_later", b"no_later", "start", b"start", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "generation", b"generation", "has_begun", b"has_begun", "key", b"key", "no_later", b"no_later", "start", b"start", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -288,12 +301,14 @@ class ListRequest(_message.Message):
     ALSO_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
     prefix: _builtins.str
     """a folder, with its '/'"""
     start_after: _builtins.str
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
+    has_begun: _builtins.bool
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListRequest]:
         """more of them; only `prefix` and `start_after` count"""
@@ -307,10 +322,11 @@ class ListRequest(_message.Message):
         also: _abc.Iterable[Global___ListRequest] | None = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
+        has_begun: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "no_later", b"no_later", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "no_later", b"no_later", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -364,9 +380,11 @@ class DeleteRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
+    has_begun: _builtins.bool
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -376,10 +394,11 @@ class DeleteRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
+        has_begun: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "no_later", b"no_later"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "keys", b"keys", "no_later", b"no_later"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

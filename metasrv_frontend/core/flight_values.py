@@ -187,7 +187,8 @@ def rows_of(messages: Sequence[bytes], bytes_max: int) -> pa.Table:
         if any(map(_is_costly_to_add, reader.schema.types)) and any(map(is_delta, _messages(stream))):
             raise BadInput("rows", "a dictionary of views, or of values without bytes, cannot grow: send it whole")
         for batch in reader:
-            size += max(batch.get_total_buffer_size(), batch.num_rows * batch.num_columns)
+            held = sum(column.get_total_buffer_size() for column in batch.columns)  # they may share their bytes
+            size += max(held, batch.num_rows * batch.num_columns)
             batch.validate()
             viewed += sum(map(viewed_bytes, batch.columns))  # Arrow checks a long text anew for each view of it
             if max(size, viewed) > bytes_max:

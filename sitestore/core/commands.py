@@ -9,8 +9,8 @@ from typing import TypeAlias
 
 import msgspec
 
-from groundwork.core.errors import NewerFormat
-from sitestore.core.body import check_file
+from groundwork.core.errors import BadInput, NewerFormat
+from sitestore.core.body import PIECE_BYTES, check_file, checksum
 
 
 class Create(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=0):
@@ -70,3 +70,6 @@ def check(raw: bytes) -> None:
     command = decode(raw)
     if isinstance(command, Name):
         check_file(command.file)
+        sums_bytes = -(-command.size // PIECE_BYTES) * len(checksum(b""))
+        if command.size <= 0 or len(command.sums) != sums_bytes:
+            raise BadInput("command", f"no body has {command.size} bytes, and {len(command.sums)} of checksums")

@@ -2,6 +2,7 @@
 
 import datetime
 import itertools
+import struct
 from typing import Any
 
 import pyarrow as pa
@@ -176,3 +177,14 @@ def test_values_that_python_cannot_hold_are_refused() -> None:
     for values in tiny, pa.array([[5]], pa.list_(pa.timestamp("s", "Mars/Base"))):
         with pytest.raises(BadInput, match="out of range"):
             with_values(INSERT, pa.table({"a": values}))
+
+
+def test_bytes_that_columns_share_count_for_each_of_them() -> None:
+    """Each column gets a copy later, so a small request could take a thousand times its size."""
+    size = 8_000
+    (whole,) = sent(pa.record_batch({"a": range(1_000), "b": range(1_000)}))
+    own, shared = struct.pack("<4q", size, 0, size, size), struct.pack("<4q", 0, 0, 0, size)
+    assert whole.count(own) == 1
+    assert rows_of([whole.replace(own, shared)], 2 * size).num_rows == 1_000
+    with pytest.raises(BadInput, match="request_bytes_max"):
+        rows_of([whole.replace(own, shared)], 2 * size - 1)

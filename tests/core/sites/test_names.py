@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from groundwork.core.errors import NewerFormat
+from groundwork.core.errors import BadInput, NewerFormat
 from sitestore.core.body import BLOCK_BYTES, INLINE_BYTES, LOGGED_BYTES, SEGMENT_BYTES, Body, checksum, file_name
-from sitestore.core.commands import Command, Create, Delete, Name, Outcome, RaiseFloor, decode, encode
+from sitestore.core.commands import Command, Create, Delete, Name, Outcome, RaiseFloor, check, decode, encode
 from sitestore.core.names import Names
 
 KEYS = st.sampled_from([f"{folder}/{n}" for folder in ("a", "a/b", "a-b", "b") for n in range(4)])
@@ -121,3 +121,13 @@ def test_a_snapshot_has_no_large_bodies() -> None:
         names.apply(revision, Create(f"a/{revision}", bytes(LOGGED_BYTES)))
     assert len(list(names.bodies())) == count
     assert sum(map(len, names.snapshot())) < 100 * count
+
+
+@pytest.mark.parametrize(("size", "sums"), [(5, b""), (0, b""), (-5, b"sums"), (1 << 63, b"sums"), (5, b"sums" * 2)])
+def test_a_name_is_not_proposed_unless_its_checksums_fit_its_size(size: int, sums: bytes) -> None:
+    """Once it was committed, one without any ended all three stores, at each start."""
+    file = file_name(1, "0" * 16)
+    check(encode(Name("k", file, 1 << 20, b"sums")))
+    check(encode(Name("k", file, (1 << 20) + 1, b"sums" * 2)))
+    with pytest.raises(BadInput, match="no body has"):
+        check(encode(Name("k", file, size, sums)))

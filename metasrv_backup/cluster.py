@@ -281,16 +281,31 @@ class RunningCluster:
         done = await self._routes.calls.operate("reserve-table", {"newest_token": newest_token}, self._who, ASK_MS)
         return done.procedure_id
 
+    async def check_not_dropping(self, table: Table) -> None:
+        """As the port has it."""
+        try:
+            await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS, dry_run=True)
+        except Refused as refused:
+            if refused.kind != "exists":  # restore_table() finds out whose that is
+                raise
+
     async def restore_table(self, table: Table) -> None:
         """Raises Unknown where a region does not serve within OPEN_MS_MAX."""
-        until_ms = self._clock.now_ms() + OPEN_MS_MAX
         # If the old home answers this, a move will take the files along. If the new one does, the check sees it.
         await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS, dry_run=True)
         self._check_store()
         made = await self._routes.calls.operate("restore-table", {"table": table}, self._who, ASK_MS)
-        closed = set(table.region_ids)
+        await self._serving(table, made.revision)
+
+    async def await_table(self, table: Table) -> None:
+        """Raises as restore_table() does."""
+        await self._serving(table, self._listed)
+
+    async def _serving(self, table: Table, made_by: int) -> None:
+        """The table was there at that revision."""
+        closed, until_ms = set(table.region_ids), self._clock.now_ms() + OPEN_MS_MAX
         while closed:
-            if self._routes.revision >= made.revision and self._routes.cache.table_by_id(table.table_id) is None:
+            if self._routes.revision >= made_by and self._routes.cache.table_by_id(table.table_id) is None:
                 self._tell(f"table {title_of(table.database, table.name)} came back, and somebody has dropped it since")
                 return
             routes = [self._routes.route(region) for region in closed]

@@ -34,6 +34,7 @@ from metasrv_backup.checking import bring_back, copied_before, is_unreadable
 from metasrv_backup.core.documents import File, Record, record_key
 from metasrv_backup.core.ports import Cluster, Logged, LogsBehind
 from metasrv_backup.core.returning import Return, check_views, first_manifest, new_key, title
+from metasrv_backup.databases import add_databases
 from metasrv_backup.in_order import InOrder
 from metasrv_backup.patience import Hangs, PatientStore
 from metasrv_backup.shelf import Shelf
@@ -151,11 +152,7 @@ class Restoring:
         begun = await self._target.list(generations.PREFIX)
         catalog = await self._cluster.catalog()
         self._found = catalog.tables
-        filled = {table.database for table in catalog.tables.values()}
-        ttls = {name: database.ttl_ms for name, database in catalog.databases.items()}
-        for database in databases:
-            if database.name not in filled and not ttls.get(database.name):
-                ttls[database.name] = await self._cluster.add_database(database)
+        ttls = await add_databases(self._cluster, catalog, databases)
         wanted = [one.under(ttls.get(one.table.database, 0)) for one in wanted]
         waiting, damaged, taken, unread = iter(wanted), list[str](), list[str](), list[str]()
         if self._log is not None:
@@ -236,11 +233,15 @@ class Restoring:
         if table_id and (made := await self._made(table_id)):
             self.earlier.append(title(made))
             await self._came_back(one, mark, table_id)
+            self._copying.leave(mark)
+            await self._cluster.await_table(made)  # whoever made it may not have seen it serve
             return
         # Also where it goes on: regions of a cluster that lives may have moved since, and these tokens are newer.
         newest_token = max([one.newest_token, *(manifest.epoch for manifest in behind)])
         taken = await self._cluster.reserve_table(newest_token)
         if table_id:
+            # A drop that has ended has left manifests, which the second look finds. One that has not may have none yet.
+            await self._cluster.check_not_dropping(msgspec.structs.replace(one.table, table_id=table_id))
             there = await copied_before(self._target, region_ids(table_id, one.table.partitions))
         else:
             try:

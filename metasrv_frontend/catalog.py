@@ -338,9 +338,9 @@ class Catalog:
 
     def known(self) -> Known:
         """All that information_schema tells of, as it is now."""
-        databases = self.databases()
-        tables = [table for name in databases for table in self.tables(name)]
-        return Known(databases, tables, self.views(), self._routes.route)
+        databases = self._routes.databases()
+        tables = [table for table in self._routes.tables() if table.database in databases]
+        return Known(list(databases), tables, self.views(), self._routes.route)
 
     def use(self, session: Session, database: str) -> None:
         """From now on that is the database of names that have none."""
@@ -364,7 +364,7 @@ class Catalog:
                 raise
 
     def _check_database(self, name: str) -> None:
-        if name not in self.databases():
+        if name not in self._routes.databases():
             raise NoDatabase(name)
 
     def _left_ms(self, until_ms: float) -> float:

@@ -124,8 +124,16 @@ class Cluster(Protocol):
         """An id that no table has, nor had; tokens go on above that one."""
         ...
 
+    async def check_not_dropping(self, table: Table) -> None:
+        """Raises Refused where a table of its id or its name is still being dropped: no catalog lists that."""
+        ...
+
     async def restore_table(self, table: Table) -> None:
         """Make a table whose manifests are there; returns when all its regions serve, or it was dropped."""
+        ...
+
+    async def await_table(self, table: Table) -> None:
+        """Returns when all regions of a table of the catalog serve, or it was dropped."""
         ...
 
     async def add_database(self, database: Database) -> int:

@@ -14,6 +14,7 @@ from groundwork.core.table import DATABASE, INFORMATION_SCHEMA, NAME_BYTES_MAX, 
 from metasrv_backup.core.documents import Contents, File, KeptRegion, Record
 from metasrv_backup.core.ports import Catalog
 
+DATABASES_NAMED_MAX = 20  # in one error
 OLDER = "If it was dropped before this one, name an older backup, by its number or by --to"
 
 RESTORE = "restore"  # the owner in the first manifest of a region that comes back
@@ -62,7 +63,9 @@ def of_database(contents: Contents, name: str, new_name: str = "") -> Contents:
     """
     named = [database for database in contents.databases if database.name == name]
     if not named:
-        known = ", ".join(database.name for database in contents.databases)
+        known = ", ".join(database.name for database in contents.databases[:DATABASES_NAMED_MAX])
+        if (more := len(contents.databases) - DATABASES_NAMED_MAX) > 0:
+            known += f", and {more:,} more"
         raise BadInput("--database", f"the backup has no database {name!r}; those that it has: {known}. {OLDER}")
     if new_name == INFORMATION_SCHEMA:
         raise BadInput("--as", f"{new_name} is there in every cluster, and holds no tables of yours: take another name")

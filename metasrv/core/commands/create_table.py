@@ -46,7 +46,7 @@ def plan_table(
     if not pool.nodes():
         raise BadInput(
             "partitions",
-            "no datanode is up, well and free to take regions: start one or end a drain, then create the table",
+            "no datanode is up, well and free to take regions: start one or end a drain, then try again",
         )
     if pool.free() < partitions:
         raise BadInput("partitions", f"the datanodes have room for {pool.free()} more regions, not {partitions}")

@@ -9,13 +9,14 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
-from groundwork.core.errors import BadInput, Refused
+from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.ids import Lane
 from groundwork.core.table import Table, check_columns
 from groundwork.core.wire import table_from_wire, table_to_wire
 from metasrv.core.commands.command import Caller, Command, Plan, Request, operation
 from metasrv.core.commands.create_table import add_table, plan_table
 from metasrv.core.inventory import Inventory
+from metasrv.core.placement import silent_for_now
 from metasrv.core.replicated.records import TableRecord
 from metasrv.core.replicated.state import ClusterState
 from metasrv.core.replicated.transaction import TTL_ORDERS_LEVEL, CommandRefused, Transaction
@@ -68,10 +69,16 @@ class RestoreTableRequest(Request, frozen=True):
             raise BadInput("table", f"no datanode could be told of it ({error}): restore another backup") from error
         if state.table_named(table.name, table.database) is not None:
             raise Refused("exists", f"there is a table {table.name!r} in {table.database} already")
-        if (table.database, table.name) in state.names:
+        held = state.tables.get(table.table_id)  # it may have been renamed before its drop
+        if (table.database, table.name) in state.names or (held and held.dropping):
             then = "type the same again once it is gone. If that lasts, `metactl doctor` says which datanode is away"
             raise Refused("conflict", f"a table {table.name!r} in {table.database} is still being dropped: {then}")
-        lanes, placement = plan_table(state, inventory, table.partitions, by.planned)
+        try:
+            lanes, placement = plan_table(state, inventory, table.partitions, by.planned)
+        except BadInput as error:
+            if unheard := silent_for_now(state, inventory):  # whoever asks waits for them, as for a new table
+                raise Unknown(f"not heard for a moment, and not given up: {', '.join(unheard[:5])}") from error
+            raise
         return Plan(
             f"table {table.name} of {table.database} comes back",
             RestoreTable(table=table, lanes=lanes, placement=placement),

@@ -18,6 +18,7 @@ from metasrv_frontend.core.views import ListedView
 
 PG_CATALOG, PG_CLASS, PUBLIC, OWNER, HEAP, BTREE, TABLESPACE = 11, 1259, 2200, 10, 2, 403, 1663
 RECEIVERS = 2_400  # the number of the first function that reads a binary value
+INFORMATION = 13_000  # the number of information_schema
 FIRST_OID = 16_384  # below are PostgreSQL's own
 _ARROW: dict[str, Any] = {
     "": pa.string(), "text": pa.string(), "char": pa.string(), "bool": pa.bool_(), "int2": pa.int16(),
@@ -96,8 +97,9 @@ def system_tables(
     """Those that have rows."""
     database, user = session["database"], session["user"]
     zone = zone_of(settings["TimeZone"])
-    schemas = {name: PUBLIC if name == "public" else FIRST_OID - 1 - n for n, name in enumerate(databases)}
-    schemas |= {"pg_catalog": PG_CATALOG, "information_schema": 13_000}
+    free = (oid for oid in range(FIRST_OID - 1, PUBLIC, -1) if oid != INFORMATION)
+    schemas = {name: PUBLIC if name == "public" else oid for name, oid in zip(databases, free, strict=False)}
+    schemas |= {"pg_catalog": PG_CATALOG, "information_schema": INFORMATION}
     names = list(schemas)
     others = sorted({database, *databases})
     found: dict[str, Columns] = {

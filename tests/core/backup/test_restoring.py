@@ -50,6 +50,9 @@ class Target:
         await asyncio.sleep(0.01)
         return taken
 
+    async def check_not_dropping(self, table: Table) -> None:
+        """Drops take no time here."""
+
     async def restore_table(self, table: Table) -> None:
         """Its regions are opened at once."""
         for region in table.region_ids:
@@ -62,6 +65,9 @@ class Target:
         self.tables[table.table_id] = table
         self.on_table()
         await asyncio.sleep(0.01)
+
+    async def await_table(self, table: Table) -> None:
+        """All serve."""
 
     async def add_database(self, database: Database) -> int:
         """As it is, but for its views."""

@@ -267,9 +267,15 @@ class World:
         """See `Target`."""
         raise NotImplementedError
 
+    async def check_not_dropping(self, table: Table) -> None:
+        """Drops take no time here."""
+
     async def restore_table(self, table: Table) -> None:
         """See `Target`."""
         raise NotImplementedError
+
+    async def await_table(self, table: Table) -> None:
+        """All serve."""
 
     async def add_database(self, database: Database) -> int:
         """See `Target`."""

@@ -83,3 +83,11 @@ def test_they_are_filled_only_after_a_change() -> None:
                 found = tables.run(SystemQuestion(sql, [table], [], ["public"], settings.session, settings.all()))
                 assert found.column(0).to_pylist() == [value]
     assert pstats.Stats(profile).get_stats_profile().func_profiles["system_tables"].ncalls == "3"
+
+
+def test_each_of_the_most_databases_has_a_number_of_its_own() -> None:
+    """The 3,384th had that of information_schema, so its tables were listed in both."""
+    settings, names = Settings("ann", "public", {}), [f"d{n:04}" for n in range(9_999)] + ["public"]
+    sql = "SELECT count(*) AS schemas, count(DISTINCT oid) AS numbers FROM pg_namespace"
+    found = SystemTables(64 << 20).run(SystemQuestion(sql, [], [], names, settings.session, settings.all()))
+    assert found.to_pylist() == [{"schemas": 10_002, "numbers": 10_002}]

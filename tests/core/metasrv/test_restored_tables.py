@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from groundwork.core.errors import BadInput, Refused
+from groundwork.core.errors import BadInput, Refused, Unknown
 from groundwork.core.ids import region_id
 from groundwork.core.routes import Phase
 from groundwork.core.table import Column, ColumnRole, Schema, Table
@@ -68,3 +68,13 @@ def test_a_name_that_is_still_being_dropped_is_refused_with_what_to_do() -> None
     world.propose(c.DropTable(name="cpu"))
     with pytest.raises(Refused, match=r"still being dropped.*type the same again"):
         world.plan(RestoreTableRequest(replace(TABLE, name="cpu")))
+
+
+def test_t23_it_waits_for_datanodes_that_are_not_heard_for_a_moment() -> None:
+    """T23: the whole restore ended, and told to start a datanode and to create the table."""
+    world = three_nodes()
+    for agent in world.agents.values():
+        agent.running = False
+    world.run(world.machine.state.config.dubious_ms + 100)
+    with pytest.raises(Unknown, match="not heard for a moment"):
+        world.plan(RestoreTableRequest(TABLE))

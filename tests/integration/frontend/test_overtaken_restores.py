@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from groundwork.core.errors import Refused
+from datanode_agent.engine.manifests import Manifests
+from groundwork.core.errors import Refused, Unknown
+from groundwork.core.manifest import Manifest
 from groundwork.runtime.clock import SystemClock
 from tests.integration.agent.replica import until
 from tests.integration.frontend.backed_up import Operator, operator
@@ -91,3 +93,55 @@ async def test_a_table_that_is_dropped_before_it_serves_is_not_waited_for(tmp_pa
 
         await asyncio.gather(one.restore("d"), drop())
         assert w.replica.machine.state.databases["d"].view("v")
+
+
+def _hold_manifests(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
+    """No datanode writes one until that is set."""
+    go, create = asyncio.Event(), Manifests._create
+
+    async def held(manifests: Manifests, manifest: Manifest, body: bytes) -> Manifest | None:
+        await go.wait()
+        return await create(manifests, manifest, body)
+
+    monkeypatch.setattr(Manifests, "_create", held)
+    return go
+
+
+async def test_the_id_of_a_table_that_is_being_dropped_is_not_used_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The drop ended just before the table was made again. The restore was done, and no frontend had the table."""
+    async with _dropped(tmp_path) as (w, one):
+        go = _hold_manifests(monkeypatch)
+        with monkeypatch.context() as patch:
+            patch.setattr("metasrv_backup.cluster.OPEN_MS_MAX", 0)
+            with pytest.raises(Unknown, match="do not serve yet"):
+                await one.restore("d")
+        await _do(w, "DROP TABLE d.t")
+
+        async def drop_ends() -> None:
+            go.set()
+            await until(lambda: not w.replica.machine.state.tables, SystemClock(), "its regions are gone")
+
+        one.cluster.before_table = drop_ends
+        with pytest.raises(Refused, match="still being dropped"):
+            await one.restore("d")
+        await drop_ends()
+        await one.restore("d")
+        assert await w.rows("SELECT x FROM d.t") == [[1]]
+
+
+async def test_a_restore_that_goes_on_is_not_done_before_its_tables_serve(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second attempt said that it was done, and the table could not be read."""
+    async with _dropped(tmp_path) as (w, one):
+        go = _hold_manifests(monkeypatch)
+        with monkeypatch.context() as patch:
+            patch.setattr("metasrv_backup.cluster.OPEN_MS_MAX", 0)
+            for _ in range(2):
+                with pytest.raises(Unknown, match="do not serve yet"):
+                    await one.restore("d")
+        go.set()
+        assert (await one.restore("d")).earlier == ["d/t"]
+        assert await w.rows("SELECT x FROM d.t") == [[1]]

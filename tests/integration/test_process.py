@@ -100,6 +100,7 @@ while resident_mib() > had[0] - 60:
 """
 
 
+@pytest.mark.slow
 def test_what_arrow_has_freed_goes_back_by_itself() -> None:
     """Also where the thread that had it rests: a datanode kept 150 MiB so after it had written much."""
     subprocess.run([sys.executable, "-c", FREED_BY_ARROW], timeout=60, check=True)

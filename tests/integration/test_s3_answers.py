@@ -345,6 +345,7 @@ def _held_kib() -> int:
     return int(Path("/proc/self/status").read_text().partition("RssAnon:")[2].split()[0])
 
 
+@pytest.mark.slow
 def test_a_datanode_that_the_store_does_not_let_in_does_not_start(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

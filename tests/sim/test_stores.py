@@ -135,6 +135,7 @@ def test_a_site_that_is_filled_leaves_room_for_writers() -> None:
     _tell(story)
 
 
+@pytest.mark.slow
 def test_p3_bodies_that_a_site_lacks_are_fetched_side_by_side() -> None:
     """P3: a witness lacks all, and so does a site with a new disk. Each would add a way to another site and back."""
 

@@ -8,6 +8,7 @@ from metasrv_frontend.query_engine.engine import QueryEngine
 from tests.core.frontend.test_query_engine import CPU, ROWS, query
 
 
+@pytest.mark.slow
 def test_a_sort_over_many_regions_goes_to_the_disk() -> None:
     """Each region was sorted by itself, and the first ones left no memory to the others."""
     engine = QueryEngine(24 << 20)

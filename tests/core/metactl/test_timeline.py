@@ -136,6 +136,7 @@ def test_the_disasters_of_all_solutions_are_in_line() -> None:
     assert [text.text for text in found["text"]][:2] == ["a < b: away for 1.0 s", "gone: away for 5.1 s"]
 
 
+@pytest.mark.slow
 def test_no_word_of_the_picture_lies_over_another_or_over_the_rates() -> None:
     """Title, legend and phases have places of their own, also with the longest title."""
     from matplotlib.text import Text  # slow to load, and only needed here

@@ -228,6 +228,7 @@ def _with_one_that_refuses(regions: int) -> tuple[World, Agent]:
     return world, late
 
 
+@pytest.mark.slow
 def test_a_datanode_that_refuses_its_share_is_asked_ever_more_rarely_and_gets_it_in_the_end() -> None:
     """Thousands of cancelled moves a minute pushed all else out of the audit trail."""
     world, late = _with_one_that_refuses(40)

@@ -40,6 +40,7 @@ async def test_rows_in_rows_out(tmp_path: Path) -> None:
         assert (await node.get("/health"))[0] == 200
 
 
+@pytest.mark.slow
 async def test_graceful_stop_and_restart_keep_every_row(tmp_path: Path) -> None:
     """SIGTERM flushes and releases, status 0; the next start takes its regions back, under a new incarnation."""
     async with cluster(tmp_path) as one:
@@ -114,6 +115,7 @@ async def test_zombie(tmp_path: Path) -> None:
         assert [r["host"] for r in await one.scan(table, after, strong=True)] == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 async def test_taken_over(tmp_path: Path) -> None:
     """A second process with another data folder is refused in one line; with --takeover the first one exits with 3."""
     async with cluster(tmp_path) as one:

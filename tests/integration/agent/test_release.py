@@ -87,6 +87,7 @@ async def test_p3_a_witness_releases_what_is_in_force_once_the_datanode_is_dead(
         assert nodes["dn-1"].status is NodeStatus.RELEASED
 
 
+@pytest.mark.slow
 async def test_p3_a_release_loads_no_datanode_and_ends_no_successor(tmp_path: Path) -> None:
     """P3: it loads what one call needs; what it names is over, and a registration since then is not."""
     async with replica() as one:

@@ -40,6 +40,7 @@ def refusal(data: Path, port: int) -> str:
         return in_process(data.parent, "standalone", "--data", str(data), "--port", str(port)).stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["frontend.toml", "metasrv.toml"])
 def test_p1_the_next_start_has_all_settings_and_begins_no_new_store(tmp_path: Path, name: str) -> None:
     """P1: it asked for files that nobody ever had. To write new ones would begin on a disk that is not mounted."""
@@ -50,6 +51,7 @@ def test_p1_the_next_start_has_all_settings_and_begins_no_new_store(tmp_path: Pa
     assert {file.name for file in data.iterdir()} == set(SETTINGS)
 
 
+@pytest.mark.slow
 def test_a_part_of_the_settings_never_counts(tmp_path: Path) -> None:
     """Where not all were written, the next start is a first one, which begins with a look at its ports."""
     data = tmp_path / "data"

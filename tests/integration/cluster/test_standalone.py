@@ -45,6 +45,7 @@ def hosts(address: str, user: str = "") -> list[str] | None:
     return [host for (host,) in answer["output"][0]["records"]["rows"]]
 
 
+@pytest.mark.slow
 def test_it_is_not_ready_without_its_datanode(tmp_path: Path) -> None:
     """The frontend was ready a moment before the datanode, so the first write of a script was refused."""
     address, start = prepared(tmp_path / "data")
@@ -65,6 +66,7 @@ def test_it_is_not_ready_without_its_datanode(tmp_path: Path) -> None:
     assert (answer.status_code, "the datanode of this standalone is not ready" in answer.text) == (503, True)
 
 
+@pytest.mark.slow
 def test_it_is_ready_when_its_regions_serve(tmp_path: Path) -> None:
     """/ready said 200 while regions were still opened, and before metactl could find the standalone."""
     address, start = prepared(tmp_path / "data")

@@ -35,6 +35,7 @@ async def compute(node: Node, sql: str, table: Table = TABLE) -> list[tuple[obje
     return list(zip(*(column.to_pylist() for column in found.columns), strict=True))
 
 
+@pytest.mark.slow
 async def test_results_travel_and_not_rows(bucket: Bucket) -> None:
     """Rows of a file are counted without a look at it; its footer is fetched once, and only the columns needed."""
     a = await Node(bucket, "a", 1).start()

@@ -66,6 +66,7 @@ async def test_p1_a_replay_of_four_budgets_stays_near_the_budget_and_loses_nothi
     await b.kill()
 
 
+@pytest.mark.slow
 async def test_p1_a_datanode_that_dies_between_two_passes_leaves_all_rows_to_the_next(bucket: Bucket) -> None:
     """The regions that were put off have claimed, and have taken writes: they have rows in the lanes of both."""
     a = await dead_owner(bucket)

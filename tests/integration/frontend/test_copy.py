@@ -19,6 +19,7 @@ INSERT INTO t VALUES
 CREATE TABLE again LIKE t"""
 
 
+@pytest.mark.slow
 async def test_rows_come_back_from_files(tmp_path: Path) -> None:
     """From Parquet and from CSV, where text that looks like a number stays as it was."""
     store = ObjectStoreConfig(directory=str(tmp_path / "objects"))

@@ -20,6 +20,7 @@ async def test_a_filled_answer_has_a_limit_in_bytes(tmp_path: Path) -> None:
         assert "(query_bytes_max)" in str(await ask(w, FILLED.format(20_000)))[:200]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("q", [FILLED.format(200), "SHOW TAG VALUES WITH KEY = host;" * 200], ids=["SELECT", "SHOW"])
 async def test_answers_count_with_what_other_queries_hold(tmp_path: Path, q: str) -> None:
     """They were counted nowhere until they were sent. Here little is read, and the answer has 200 kB."""
@@ -34,6 +35,7 @@ async def test_answers_count_with_what_other_queries_hold(tmp_path: Path, q: str
         assert memory.held == 0
 
 
+@pytest.mark.slow
 async def test_a_request_does_not_wait_for_itself(tmp_path: Path) -> None:
     """Its first answer counted as that of others. So it was told to ask again, for ever, by an idle frontend."""
     async with cluster(tmp_path, queries_bytes_max=1 << 20) as (w, _):
@@ -83,6 +85,7 @@ async def test_all_fields_of_a_wide_measurement_can_be_asked_for(tmp_path: Path)
             assert [row[1:] for row in found["values"]] == [[1] * 900], asked
 
 
+@pytest.mark.slow
 async def test_pages_have_each_row_once(tmp_path: Path) -> None:
     """Telegraf gives all its series one time. Such rows had another order in each page, so some were in none."""
     async with cluster(tmp_path) as (w, _):

@@ -61,6 +61,7 @@ async def test_what_clients_send_at_start(tmp_path: Path) -> None:
         assert (await ask(w, "SHOW RETENTION POLICIES ON short"))[0]["values"][0][1] == "72h0m0s"
 
 
+@pytest.mark.slow
 async def test_selects(tmp_path: Path) -> None:
     """Aggregates by time and tag with gaps filled, conditions, and rows as they are."""
     async with cluster(tmp_path) as c:
@@ -339,6 +340,7 @@ async def test_tables_that_are_too_much_for_one_query_are_read_apart(tmp_path: P
         assert [len(one["values"]) for one in found] == [200] * 24
 
 
+@pytest.mark.slow
 async def test_days_of_a_zone(tmp_path: Path) -> None:
     """As Grafana asks for them. The datanode computes them, so a year of rows need not travel."""
     async with cluster(tmp_path) as c:

@@ -52,6 +52,7 @@ async def read(w: World, *matchers: tuple[int, str, str], end_ms: int = 10**13) 
     ]
 
 
+@pytest.mark.slow
 async def test_what_prometheus_writes_it_reads_back(tmp_path: Path) -> None:
     """By every kind of matcher; an absent label is an empty one; the mark of a series' end keeps its bits."""
     up_a = {"__name__": "up", "job": "a", "instance": "x:1"}
@@ -95,6 +96,7 @@ async def test_what_prometheus_writes_it_reads_back(tmp_path: Path) -> None:
             assert await read(w, (EQ, "__name__", "own_v"), matcher) == both
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["application/x-protobuf", "application/json"])
 async def test_what_opentelemetry_sends_is_there(tmp_path: Path, kind: str) -> None:
     """Every kind of metric, with the attributes of its resource and scope."""

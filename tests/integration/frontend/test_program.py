@@ -54,6 +54,7 @@ def test_bad_configuration(tmp_path: Path, changes: dict[str, object], words: st
     assert "\n" not in str(refused.value)
 
 
+@pytest.mark.slow
 def test_another_clusters_metasrv(tmp_path: Path) -> None:
     """T20: a frontend whose metasrv belongs to another cluster does not go on as if that would pass: exit 2."""
 

@@ -71,6 +71,7 @@ async def test_a_new_table_is_sent_again_while_no_datanode_takes_regions() -> No
         assert "no datanode is up" in answer.text
 
 
+@pytest.mark.slow
 async def test_who_waits_for_the_name_of_a_dropped_table_is_told_where_to_look() -> None:
     """Its datanode is away, and does not confirm the drop."""
     async with world() as w:
@@ -143,6 +144,7 @@ async def test_t22_a_replica_that_is_behind_brings_no_dropped_table_back() -> No
             assert routes.table("cpu") is None
 
 
+@pytest.mark.slow
 async def test_no_client_is_invited_to_repeat_a_change_that_may_be_done() -> None:
     """Its repeat has another id: it drops what writers have made since, or takes a table without rows for filled."""
     async with world() as w:
@@ -152,6 +154,7 @@ async def test_no_client_is_invited_to_repeat_a_change_that_may_be_done() -> Non
         assert "Retry-After" not in answer.headers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("large", [False, True])
 async def test_no_client_is_invited_to_repeat_the_drop_of_a_database(
     large: bool, monkeypatch: pytest.MonkeyPatch

@@ -46,6 +46,7 @@ async def test_every_type_is_read_back_as_it_was_written(tmp_path: Path) -> None
         assert refused.status_code == 400 and "Divide by zero" in refused.text, refused.text
 
 
+@pytest.mark.slow
 async def test_the_time_zone_of_a_session(tmp_path: Path) -> None:
     """Text without a zone is of the client's, in an INSERT and in a query; so are the days that rows are put into."""
     async with cluster(tmp_path) as c:
@@ -106,6 +107,7 @@ async def test_what_is_there_can_be_asked(tmp_path: Path) -> None:
         assert (refused["code"], "reads one table" in refused["error"]) == (1001, True)
 
 
+@pytest.mark.slow
 async def test_partitions_that_are_ranges(tmp_path: Path) -> None:
     """Rows written by SQL and by line protocol are where the ranges say, and a query reads only the ranges it names."""
     async with cluster(tmp_path) as c:
@@ -128,6 +130,7 @@ async def test_partitions_that_are_ranges(tmp_path: Path) -> None:
         assert (await w.rows("SHOW CREATE TABLE gpu"))[0][1] == statement.replace("cpu", "gpu")
 
 
+@pytest.mark.slow
 async def test_a_table_from_a_query(tmp_path: Path) -> None:
     """Its columns are those of the query; no row replaces another, and a table that cannot get its rows is not made."""
     async with cluster(tmp_path) as c:
@@ -150,6 +153,7 @@ async def test_a_table_from_a_query(tmp_path: Path) -> None:
         assert await w.rows(f"{typed}; SELECT * FROM one") == [[2_000_000, 8]]
 
 
+@pytest.mark.slow
 async def test_databases_deletes_and_milliseconds(tmp_path: Path) -> None:
     """Two databases have a table of one name; rows go by condition; times are milliseconds where nobody says more."""
     async with cluster(tmp_path) as c:
@@ -193,6 +197,7 @@ async def test_databases_deletes_and_milliseconds(tmp_path: Path) -> None:
         assert await w.rows("SHOW DATABASES") == [["public"]]
 
 
+@pytest.mark.slow
 async def test_a_renamed_table(tmp_path: Path) -> None:
     """It keeps its rows and takes writes under the new name; the old one is unknown to SQL, and free again."""
     async with cluster(tmp_path) as c:

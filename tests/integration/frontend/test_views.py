@@ -129,6 +129,7 @@ async def test_subqueries_are_checked_once_all_is_known(tmp_path: Path) -> None:
         assert await w.rows(tables) == [["cpu"]]
 
 
+@pytest.mark.slow
 async def test_a_column_in_a_subquery_stays_with_its_table(tmp_path: Path) -> None:
     """Once it was renamed it meant that of the outer table. The view had all rows then, and a DELETE took them."""
     async with cluster(tmp_path) as c:

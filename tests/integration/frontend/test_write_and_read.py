@@ -154,6 +154,7 @@ async def test_a_lost_reply_is_the_same_rows_again(tmp_path: Path) -> None:
         assert await c.world.rows("SELECT t, v FROM m ORDER BY t") == [["a", 1.0], ["b", 2.0]]
 
 
+@pytest.mark.slow
 async def test_refusals_that_pass(tmp_path: Path) -> None:
     """Every outcome that can pass is tried again; READ_ONLY is not, and says why."""
     async with cluster(tmp_path) as c:

@@ -72,6 +72,7 @@ def _of_an_intermediate_authority(folder: Path) -> str:
     return pki.Authority(middle.parent).token("job", "operator", timedelta(hours=1))[0]
 
 
+@pytest.mark.slow
 async def test_a_token_of_an_intermediate_authority_reaches_the_stores(tmp_path: Path) -> None:
     """They know only the authority above it. `metactl doctor` called them down."""
     stores = Stores(tmp_path, tls=Authority(tmp_path).issue)
@@ -93,6 +94,7 @@ async def test_doctor_tells_of_the_end_of_the_authority_above_its_own_certificat
     assert "the certificate of an authority ends in 10.0 days" in told.stdout, told.stderr
 
 
+@pytest.mark.slow
 async def test_whoever_forgot_his_token_is_reminded(tmp_path: Path) -> None:
     """The replica only hangs up, which looks like a fault of the network."""
     config = msgspec.structs.replace(configs(tmp_path, 1)[0], tls=Authority(tmp_path).issue("metasrv-1"))
@@ -102,6 +104,7 @@ async def test_whoever_forgot_his_token_is_reminded(tmp_path: Path) -> None:
     assert (told.exit_code, "Is it under TLS?" in told.stderr) == (3, True), told.stderr
 
 
+@pytest.mark.slow
 async def test_whoever_has_a_certificate_of_a_dropped_authority_is_told_so(tmp_path: Path) -> None:
     """His own authority.pem still has both, so he finds nothing wrong. All that he read was that a connection broke."""
     theirs, mine = Authority(tmp_path).issue("metasrv-1"), Authority(tmp_path / "old").issue("on-call", "operator")

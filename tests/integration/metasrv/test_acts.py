@@ -258,6 +258,7 @@ async def test_nobody_passes_for_what_he_is_not(tmp_path: Path) -> None:
             await watcher.stop()
 
 
+@pytest.mark.slow
 async def test_no_arguments_hide_an_act(tmp_path: Path) -> None:
     """Those that cannot be printed as JSON are shown as text, and spaces do not take the room of the others."""
     async with alone(tmp_path) as (config, _):

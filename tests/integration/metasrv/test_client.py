@@ -197,6 +197,7 @@ async def test_nobody_there_is_unknown_at_the_deadline() -> None:
     await routes.stop()
 
 
+@pytest.mark.slow
 async def test_a_watch_resumes_from_its_revision(tmp_path: Path) -> None:
     """A watcher that comes back is sent the changes since, not the world; one that is ahead is sent away (T22)."""
     async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1"):

@@ -88,6 +88,7 @@ async def test_the_summary_is_made_anew(tmp_path: Path) -> None:
         assert [site["name"] for site in await eventually(seen)] == ["site-1"]
 
 
+@pytest.mark.slow
 async def test_it_says_why_a_datanode_was_failed_over(tmp_path: Path) -> None:
     """P6: in the very words of `metactl explain`, with the phases of the failover, and what to do next."""
     async with (

@@ -100,6 +100,7 @@ async def test_an_export_of_the_audit_goes_on_in_the_next_generation(tmp_path: P
         assert not await audit(f"--since={act['revision']}", "--generation=2")
 
 
+@pytest.mark.slow
 async def test_who_reaches_no_replica_any_more_hears_so(tmp_path: Path) -> None:
     """As after his certificate has ended. An export would stop growing without a word. A quiet cluster is no reason."""
     unreached = asyncio.Queue[str]()

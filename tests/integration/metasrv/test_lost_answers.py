@@ -27,6 +27,7 @@ async def _all_on_one(tmp_path: Path) -> AsyncIterator[Service]:
             yield service
 
 
+@pytest.mark.slow
 async def test_p4_a_datanode_that_stops_learns_which_regions_move(tmp_path: Path) -> None:
     """P4: it took none for moving, and stopped with all of them."""
     async with _all_on_one(tmp_path) as service, laid(LossyLine(service.config.listen, b"drain")) as line:

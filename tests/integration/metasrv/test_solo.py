@@ -72,6 +72,7 @@ async def test_a_shorter_lease_is_granted_at_once_and_judged_by_later(tmp_path: 
         assert (await AdminClient(routes.calls).status()).lease_held_ms == LEASE_MS
 
 
+@pytest.mark.slow
 async def test_a_quiet_stream_says_that_it_lives(tmp_path: Path) -> None:
     """Nothing happens, and orders and routes go on: else their readers would take the replica for a hung one."""
     async with solo(tmp_path) as (service, routes), datanode(service.config.listen, "dn-1") as node:

@@ -15,6 +15,7 @@ from tests.integration.metasrv.world import CLUSTER, CPU, beating, datanode, eve
 from tests.sim.admin import AdminClient
 
 
+@pytest.mark.slow
 async def test_a_follower_relays_and_forwards(tmp_path: Path) -> None:
     """T21's cure: an agent that reaches only a follower registers, gets leases and reports through it."""
     async with trio(tmp_path) as (services, routes):
@@ -48,6 +49,7 @@ async def test_a_follower_relays_and_forwards(tmp_path: Path) -> None:
             orders.cancel()
 
 
+@pytest.mark.slow
 async def test_a_table_made_through_another_replica_is_known_to_all(tmp_path: Path) -> None:
     """Whoever made a table through one replica finds it at once through any other, however far behind that one is.
 
@@ -104,6 +106,7 @@ async def test_silence_is_failed_over(tmp_path: Path) -> None:
                 await eventually(superseded)
 
 
+@pytest.mark.slow
 async def test_leadership_moves_and_the_client_does_not_notice(tmp_path: Path) -> None:
     """Leadership is handed over, and each new leader is an event; leases go on, and any replica takes a change."""
 

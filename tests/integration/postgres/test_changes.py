@@ -46,6 +46,7 @@ async def test_cancel_ends_a_script_between_two_writes(tmp_path: Path) -> None:
                 await running
 
 
+@pytest.mark.slow
 async def test_cancel_ends_the_writes_that_were_sent_together(tmp_path: Path) -> None:
     """An `executemany` went on to its end. A cancel that comes when all is answered ends nothing."""
     async with connected(tmp_path) as (_, client, address):

@@ -38,6 +38,7 @@ async def taken(client: Connection, sql: str) -> str:
         return b"".join([bytes(part) async for part in copy]).decode()
 
 
+@pytest.mark.slow
 def test_rows_come_and_go(tmp_path: Path) -> None:
     """As psycopg writes rows, and as files in psql's own words; what was copied out is the same when it is back."""
 

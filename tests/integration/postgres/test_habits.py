@@ -84,6 +84,7 @@ async def test_a_database_may_be_named_default(tmp_path: Path) -> None:
         assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]
 
 
+@pytest.mark.slow
 async def test_a_name_beyond_ascii_means_one_table_to_all_statements(tmp_path: Path) -> None:
     async with connected(tmp_path) as (_, client, _):
         await client.execute('CREATE TABLE "Öl" AS SELECT * FROM cpu; CREATE TABLE "öl" AS SELECT * FROM cpu')

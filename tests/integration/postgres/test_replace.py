@@ -10,6 +10,7 @@ from tests.integration.postgres.harness import connected, rows
 MADE = "CREATE TABLE cpu (ts TIMESTAMP TIME INDEX)"
 
 
+@pytest.mark.slow
 async def test_a_table_stays_where_the_one_to_replace_it_is_refused(tmp_path: Path) -> None:
     """As pandas, ADBC and DuckDB send it. The table was gone for good."""
     async with connected(tmp_path) as (_, client, _):
@@ -28,6 +29,7 @@ async def test_a_table_stays_where_the_one_to_replace_it_is_refused(tmp_path: Pa
         assert await rows(client, "SELECT count(*) FROM cpu") == [(2,)]
 
 
+@pytest.mark.slow
 async def test_a_drop_in_a_block_is_done_before_the_next_statement(tmp_path: Path) -> None:
     """By the commit, by a look at tables, and by a savepoint, to which a rollback must not bring the table back."""
     async with connected(tmp_path) as (_, client, address), await psycopg.AsyncConnection.connect(address) as other:

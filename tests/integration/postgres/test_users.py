@@ -77,6 +77,7 @@ async def changes_story(http: httpx.AsyncClient, address: str, acts: Sequence[Au
     assert told == [("agent", "set-options"), ("root", "create-database"), ("ann", "drop-table")]
 
 
+@pytest.mark.slow
 async def test_users_and_tls(tmp_path: Path) -> None:
     """Right passwords come in, in each form that clients send; others do not, and not without limit."""
     tls = Authority(tmp_path).issue("fe-1")

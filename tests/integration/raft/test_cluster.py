@@ -67,6 +67,7 @@ def test_t14_addresses_come_from_the_configuration_only(tmp_path: Path) -> None:
     run(tmp_path, story, journal_entries_max=40, journal_tail_entries=0)
 
 
+@pytest.mark.slow
 def test_a_lagging_replica_is_given_a_snapshot(tmp_path: Path) -> None:
     """A replica that missed more than the journal keeps is caught up in chunks, while the others go on."""
 
@@ -229,6 +230,7 @@ def test_replicas_speak_mutual_tls(tmp_path: Path) -> None:
     run(tmp_path, story, tls={name: authority.issue(name) for name in NAMES})
 
 
+@pytest.mark.slow
 def test_a_certificate_for_another_name_is_refused(tmp_path: Path) -> None:
     """A valid certificate of the same authority, but of a datanode, makes nobody a replica, in either direction."""
     authority = Authority(tmp_path)

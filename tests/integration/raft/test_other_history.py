@@ -72,6 +72,7 @@ def test_a_new_disk_learns_the_name_behind_a_snapshot(tmp_path: Path) -> None:
     run(tmp_path, story, journal_entries_max=10, journal_tail_entries=2)
 
 
+@pytest.mark.slow
 def test_a_damaged_name_keeps_nobody_out(tmp_path: Path) -> None:
     """It is learnt again."""
     path = tmp_path / NAMES[0] / HISTORY

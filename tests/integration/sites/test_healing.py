@@ -74,6 +74,7 @@ async def test_a_store_that_catches_up_logs_no_line_for_each_body(tmp_path: Path
         assert len([line for line in said if "copied" in line["event"] and line["log_level"] != "debug"]) < 6
 
 
+@pytest.mark.slow
 async def test_damage_is_read_from_another_site_and_healed(tmp_path: Path) -> None:
     """Bytes that fail their checksum are never answered; the site that has them copies the body anew."""
     async with filled(tmp_path) as stores:

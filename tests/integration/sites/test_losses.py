@@ -303,6 +303,7 @@ def test_one_of_three_neither_writes_nor_reads(tmp_path: Path) -> None:
     _run(tmp_path, story)
 
 
+@pytest.mark.slow
 def test_a_read_sees_what_was_acknowledged_in_another_site(tmp_path: Path) -> None:
     """P1: who seals a lane must not miss an entry: a site that hears of it late answers late."""
 

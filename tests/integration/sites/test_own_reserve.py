@@ -105,6 +105,7 @@ async def test_a_new_disk_that_is_too_small_counts_for_the_majority(tmp_path: Pa
         assert await insist(lambda: stores.client("store-3").get_many(list(BODIES))) == list(BODIES.values())
 
 
+@pytest.mark.slow
 async def test_p1_a_full_site_still_copies_the_snapshot_of_a_standalone(tmp_path: Path) -> None:
     """P1: it had deleted the one before. When the two other sites were lost, so were all tables."""
     stores = Stores(tmp_path)

@@ -61,6 +61,7 @@ async def test_a_damaged_origin_keeps_nobody_out(tmp_path: Path) -> None:
         await stores.stop()
 
 
+@pytest.mark.slow
 async def test_p1_each_run_of_the_command_has_an_origin_of_its_own(tmp_path: Path) -> None:
     """P1: it was typed on two copies of one host's disk, and the logs of both mixed without a word."""
     stores, runs = Stores(tmp_path), list[str]()

@@ -14,6 +14,7 @@ from tests.integration.small_disk import small_disk
 from tests.stores import Stores
 
 
+@pytest.mark.slow
 async def test_an_operator_is_told_of_a_store_that_can_keep_no_file(tmp_path: Path) -> None:
     """`doctor` said that any one site may be lost. After such a loss no file would have found two sites."""
     stores, large = Stores(tmp_path), tmp_path / "store-1" / "bodies" / "large"
@@ -41,6 +42,7 @@ async def test_an_operator_is_told_of_a_store_that_can_keep_no_file(tmp_path: Pa
         await stores.stop()
 
 
+@pytest.mark.slow
 async def test_an_operator_is_told_of_a_store_whose_files_fail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its rights are in order, and its log works. It was only said to copy some bodies."""
     stores, write = Stores(tmp_path), Disk.write

@@ -15,6 +15,7 @@ from groundwork.core.consensus import Consensus, Leadership
 from groundwork.core.errors import AlreadyExists, BadInput, NotLeader, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
+from groundwork.objects.site import EMPTY
 from metasrv.again import ASK_AGAIN_MS, generation_after
 from metasrv.config import MetasrvConfig
 from metasrv.core.machine import Machine
@@ -136,7 +137,8 @@ class SetBackWatch:
             except _Empty as error:  # that it has no note says nothing
                 self._not_noted(error)
                 await self._clock.sleep(NOTE_MS)
-            except (AlreadyExists, StoreUnavailable):
+            except (AlreadyExists, StoreUnavailable) as error:
+                self._met_empty |= EMPTY in str(error)
                 await self._clock.sleep(ASK_AGAIN_MS)
         if self._is_foreign:
             raise BadInput(
@@ -195,6 +197,6 @@ class SetBackWatch:
 
     def _not_noted(self, error: StoreUnavailable) -> None:
         log.info("revision_not_noted", reason=str(error), means="it is tried again")
-        if isinstance(error, _Empty):
+        if isinstance(error, _Empty) or EMPTY in str(error):  # the stores of three sites say it themselves
             self._met_empty, self._checked = True, (0, False)
         self._changed.set()

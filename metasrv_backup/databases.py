@@ -6,7 +6,7 @@ from groundwork.core.database import Database
 from metasrv_backup.core.ports import Catalog, Cluster
 from metasrv_backup.traffic import together
 
-DATABASES_AT_ONCE = 16  # they share commits, and each commit has all databases told to all who watch
+DATABASES_AT_ONCE = 16  # they share commits, and each commit sends all databases to every watcher
 
 
 async def add_databases(cluster: Cluster, catalog: Catalog, databases: Sequence[Database]) -> dict[str, int]:

@@ -91,6 +91,7 @@ class Restoring:
         self._folder = f"{MARKS}{record.contents}{as_of}/"
         self._progress = Restored(0, 0, 0, 0)
         self._found: Mapping[int, Table] = {}  # the tables that the cluster had when the work began
+        self._unseen = list[Table]()  # of earlier attempts, which may not have seen them serve
         self._copying, self._wide = InOrder(COPYING_AT_ONCE), asyncio.Semaphore(WIDE_AT_ONCE)
 
     async def check(self, wanted: Sequence[Return], databases: Sequence[Database], whole: bool) -> bool:
@@ -190,6 +191,8 @@ class Restoring:
         for database in databases:
             for view in database.views:
                 await self._cluster.add_view(database.name, view)
+        for table in self._unseen:  # last, so that one which never serves holds up no other
+            await self._cluster.await_table(table)
         if begun and set(await self._target.list(generations.PREFIX)) - set(begun):
             raise Refused("conflict", BEGUN_AGAIN)
         await self._delete_marks(set(map(self._mark, wanted)))
@@ -233,14 +236,13 @@ class Restoring:
         if table_id and (made := await self._made(table_id)):
             self.earlier.append(title(made))
             await self._came_back(one, mark, table_id)
-            self._copying.leave(mark)
-            await self._cluster.await_table(made)  # whoever made it may not have seen it serve
+            self._unseen.append(made)
             return
         # Also where it goes on: regions of a cluster that lives may have moved since, and these tokens are newer.
         newest_token = max([one.newest_token, *(manifest.epoch for manifest in behind)])
         taken = await self._cluster.reserve_table(newest_token)
         if table_id:
-            # A drop that has ended has left manifests, which the second look finds. One that has not may have none yet.
+            # A finished drop has left manifests, which the second look finds. A drop that still runs may have none yet.
             await self._cluster.check_not_dropping(msgspec.structs.replace(one.table, table_id=table_id))
             there = await copied_before(self._target, region_ids(table_id, one.table.partitions))
         else:

@@ -12,6 +12,7 @@ from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.core.manifest import is_manifest
 from groundwork.objects import generations
 from groundwork.objects.keys import METADATA, check_key, check_prefix
+from groundwork.objects.site import EMPTY
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsServicer, OperatorsServicer, SitesServicer
 from groundwork.runtime.uploads import field_head
@@ -34,10 +35,6 @@ LISTED_MAX = 5_000  # in one answer: each takes a way to the leader and back, an
 # Messages with several creates that are committed at once. The leader takes only so many commands and calls,
 # and an append waits for all that came before it.
 SHARED_CREATES_MAX = 4
-EMPTY = (
-    "the stores have become empty, so they refuse programs that knew them before. Stop them, and give each site its"
-    " former data_dir, or mount its disk. If you have emptied them on purpose, restart this program"
-)
 
 
 class Objects(ObjectsServicer):

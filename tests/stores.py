@@ -82,6 +82,14 @@ class Stores:
         await self.stop(name)
         shutil.rmtree(self.folder / name)
 
+    async def move(self, folder: Path) -> None:
+        """Stop all, and start them with the data folders below that one."""
+        await self.stop()
+        self.folder = folder
+        for name, config in self.configs.items():
+            self.configs[name] = msgspec.structs.replace(config, data_dir=str(folder / name))
+        await self.start()
+
     def begin_generation(self, generation: int) -> None:
         """Those that are started from now on are of that one."""
         for name, config in self.configs.items():

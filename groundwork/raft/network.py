@@ -46,7 +46,7 @@ class Network:
         self._dialled: dict[str, Stream] = {}
         self._incoming: dict[str, Stream] = {}
         self._said: dict[str, tuple[Sequence[pb.Message], bytes]] = {}  # by peer: the last, if it is short
-        self._refusals = dict.fromkeys(config.others, "")  # why the last try to dial each was refused
+        self._refusals = dict.fromkeys(config.others, "")  # by peer: why it refused the last connection
         self._running = False
         self._origin = ""  # a replica that was filled by the others has none
         self._history: History | None = None

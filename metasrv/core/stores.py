@@ -229,9 +229,12 @@ def _unready(cluster: StatusReply) -> list[str]:
 def _unheard(answered: Sequence[pb.StatusReply]) -> list[str]:
     """Stores that answer here, and not each other: without the third they would be no majority."""
     names = {reply.node_id for reply in answered}
+    missed = [site.node_id for reply in answered for site in reply.away]
     return [
         f"{reply.node_id} has not reached {site.node_id} for {lasting(site.ms)}"
         if site.node_id in names
+        else f"{reply.node_id} expects {site.node_id} at {site.address}: give the store there that `node_id`"
+        if missed.count(site.node_id) > 1  # both others agree
         else f"{reply.node_id} names {site.node_id} in `peers`, and no store has that name: correct it there"
         for reply in answered
         for site in reply.away

@@ -72,4 +72,6 @@ def check(raw: bytes) -> None:
         check_file(command.file)
         sums_bytes = -(-command.size // PIECE_BYTES) * len(checksum(b""))
         if command.size <= 0 or len(command.sums) != sums_bytes:
-            raise BadInput("command", f"no body has {command.size} bytes, and {len(command.sums)} of checksums")
+            raise BadInput(
+                "command", f"{len(command.sums)} bytes of checksums do not fit a body of {command.size} bytes"
+            )

@@ -77,7 +77,7 @@ class RestoreTableRequest(Request, frozen=True):
             lanes, placement = plan_table(state, inventory, table.partitions, by.planned)
         except BadInput as error:
             if unheard := silent_for_now(state, inventory):  # whoever asks waits for them, as for a new table
-                raise Unknown(f"not heard for a moment, and not given up: {', '.join(unheard[:5])}") from error
+                raise Unknown(f"datanodes are not heard for a moment: {', '.join(unheard[:5])}") from error
             raise
         return Plan(
             f"table {table.name} of {table.database} comes back",

@@ -129,5 +129,5 @@ def test_a_name_is_not_proposed_unless_its_checksums_fit_its_size(size: int, sum
     file = file_name(1, "0" * 16)
     check(encode(Name("k", file, 1 << 20, b"sums")))
     check(encode(Name("k", file, (1 << 20) + 1, b"sums" * 2)))
-    with pytest.raises(BadInput, match="no body has"):
+    with pytest.raises(BadInput, match="do not fit a body"):
         check(encode(Name("k", file, size, sums)))

@@ -220,3 +220,13 @@ def test_p1_no_site_may_be_lost_while_a_store_has_a_wrong_name_in_its_peers() ->
     assert told(found) == (
         "no other site may be lost now: store-2 names store-4 in `peers`, and no store has that name: correct it there"
     )
+
+
+def test_a_store_with_a_wrong_name_of_its_own_is_the_one_to_correct() -> None:
+    """A new host was called `store-4`. The two that worked were told to change their `peers`."""
+    found = {at: StatusReply(node_id=name, leader_id="store-3") for name, at in PEERS.items()}
+    found[PEERS["store-1"]] = StatusReply(node_id="store-4", waits_for="it hears no leader")
+    for name in "store-2", "store-3":
+        found[PEERS[name]].away.add(node_id="store-1", address=PEERS["store-1"], ms=9_000)
+    assert f"expects store-1 at {PEERS['store-1']}" in told(found)
+    assert "correct it there" not in told(found)

@@ -142,6 +142,7 @@ async def test_a_restore_that_goes_on_is_not_done_before_its_tables_serve(
             for _ in range(2):
                 with pytest.raises(Unknown, match="do not serve yet"):
                     await one.restore("d")
+        assert w.replica.machine.state.databases["d"].view("v"), "that table holds up nothing else"
         go.set()
         assert (await one.restore("d")).earlier == ["d/t"]
         assert await w.rows("SELECT x FROM d.t") == [[1]]

@@ -10,12 +10,11 @@ import pytest
 
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects import generations
-from groundwork.objects.site import BEGUN_AGAIN
+from groundwork.objects.site import BEGUN_AGAIN, EMPTY
 from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
 from groundwork.runtime.config import ObjectStoreConfig
 from metactl.drill.waiting import until
 from metactl.local.cluster import is_ready
-from sitestore.api import EMPTY
 from tests.integration.cluster.standalones import prepared
 from tests.stores import Stores
 
@@ -73,13 +72,6 @@ async def test_p1_who_appends_is_refused_by_stores_that_have_begun_again(tmp_pat
         await asyncio.gather(appender.close(), other.close(), stores.stop())
 
 
-async def _move(stores: Stores, folder: Path) -> None:
-    await stores.stop()
-    for name, config in stores.configs.items():
-        stores.configs[name] = msgspec.structs.replace(config, data_dir=str(folder / name))
-    await stores.start()
-
-
 async def _outcome(call: Callable[[], Awaitable[object]]) -> str:
     """Once the client has its connections back: "done", or "empty" where the stores say that."""
     while True:
@@ -107,10 +99,10 @@ async def test_p1_stores_that_have_all_become_empty_refuse_who_knew_them(tmp_pat
         await generations.begin(store, "cluster", 1)
         await generations.check_begun(store, "cluster")
         await store.create("kept", b"rows")
-        await _move(stores, tmp_path / "wrong")
+        await stores.move(tmp_path / "wrong")
         assert [await _outcome(call) for call in calls] == ["empty"] * len(calls)
         assert await stores.client().list("") == []
-        await _move(stores, tmp_path)
+        await stores.move(tmp_path)
         assert [await _outcome(call) for call in calls] == ["done"] * len(calls)
     finally:
         await stores.hang_up()

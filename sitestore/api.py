@@ -10,9 +10,7 @@ import grpc
 from groundwork.core.consensus import DISK_HANGS, Consensus
 from groundwork.core.errors import BadInput, NotFound, StoreUnavailable
 from groundwork.core.manifest import is_manifest
-from groundwork.objects import generations
 from groundwork.objects.keys import METADATA, check_key, check_prefix
-from groundwork.objects.site import EMPTY
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsServicer, OperatorsServicer, SitesServicer
 from groundwork.runtime.uploads import field_head
@@ -23,10 +21,12 @@ from sitestore.core.body import BODY_BYTES_MAX, INLINE_BYTES, LOGGED_BYTES, PIEC
 from sitestore.core.commands import Create, Delete, Name, Outcome
 from sitestore.machine import Machine
 from sitestore.neighbours import LOOK_S, Neighbours
+from sitestore.set_back import SetBack
 
 if TYPE_CHECKING:
     from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import OperatorsAsyncStub
 
+Request = pb.CreateRequest | pb.PutRequest | pb.GetRequest | pb.ReadRequest | pb.ListRequest | pb.DeleteRequest
 DISK_LOOK_S = 0.5
 GET_BYTES_MAX = 8 << 20
 FETCHED_AT_ONCE = 64  # for one request, of the bodies that this site lacks: each takes a way to another site and back
@@ -49,29 +49,28 @@ class Objects(ObjectsServicer):
         self._names = {address: name for name, address in peers.items()} | {"": ""}
         self._cluster_id, self._generation = cluster_id, generation
         self._shared_creates = asyncio.Semaphore(SHARED_CREATES_MAX)
-        self._has_begun = False
+        self.set_back = SetBack(machine, agreement)
 
-    async def _check_begun(self, has_begun: bool) -> None:
-        """Raise StoreUnavailable where the client has seen a marker of a generation, and the stores have none."""
-        if has_begun and not self._has_begun:
-            if not self._machine.names.under(generations.PREFIX, "", 1):
-                await self._agreement.caught_up()  # this site alone may be new, or behind
-                if not self._machine.names.under(generations.PREFIX, "", 1):
-                    raise StoreUnavailable(EMPTY)
-            self._has_begun = True  # markers are never deleted
+    def _check_revision(self, request: Request) -> Awaitable[None]:
+        """Raise StoreUnavailable where the stores have less than their clients have seen."""
+        return self.set_back.check(request.revision if request.generation == self._generation else 0, request.no_later)
+
+    def _revision_for(self, request: Request) -> int:
+        return self._machine.names.revision if request.generation == self._generation else 0
 
     async def Create(self, request: pb.CreateRequest, context: Any) -> pb.CreateReply:
         _check_count("also", request.also)
-        await self._check_begun(request.has_begun)
+        await self._check_revision(request)
         taken = [self._checked(request)]
         with contextlib.suppress(BadInput, StoreUnavailable):  # that one is not begun: sent by itself, it is told why
             taken.extend(map(self._checked, request.also))
         if len(taken) == 1:
-            return pb.CreateReply(existed=await self._agreement.commit(taken[0]) is Outcome.EXISTED)
+            first = await self._agreement.commit(taken[0])
+            return pb.CreateReply(existed=first is Outcome.EXISTED, revision=self._revision_for(request))
         async with self._shared_creates:
             first, *others = await self._agreement.commit_each(taken)
         also = [pb.CreateReply(existed=outcome is Outcome.EXISTED) for outcome in others]
-        return pb.CreateReply(existed=first is Outcome.EXISTED, also=also)
+        return pb.CreateReply(existed=first is Outcome.EXISTED, also=also, revision=self._revision_for(request))
 
     def _checked(self, request: pb.CreateRequest) -> commands.Create:
         key, body = check_key(request.key), request.body
@@ -87,7 +86,7 @@ class Objects(ObjectsServicer):
         self._agreement.check_disk()
         if not first.size:
             raise BadInput("size", "an empty body is created, and not put in pieces")
-        await self._check_begun(first.has_begun)
+        await self._check_revision(first)
         self._neighbours.check_room()
         # A file is named after this site's place in the log. Far behind the others, it would be too old from the start.
         is_behind = self._neighbours.missed(self._machine.names.revision) != 0
@@ -130,10 +129,11 @@ class Objects(ObjectsServicer):
             return pb.GetReply()
         _check_count("keys", request.keys)
         without = self._store_at(request.without)
-        await self._check_begun(request.has_begun)
+        await self._check_revision(request)
         await self._agreement.caught_up()
         await self._copies.second_look.at(request.keys)
-        reply, left, wanted = pb.GetReply(), GET_BYTES_MAX, list[tuple[str, Body, pb.Found]]()
+        reply = pb.GetReply(revision=self._revision_for(request))
+        left, wanted = GET_BYTES_MAX, list[tuple[str, Body, pb.Found]]()
         for key in request.keys:
             body = self._machine.names.find(key)
             if body is None:
@@ -163,7 +163,7 @@ class Objects(ObjectsServicer):
 
     async def Read(self, request: pb.ReadRequest, context: Any) -> AsyncIterator[pb.Piece]:
         without = self._store_at(request.without)
-        await self._check_begun(request.has_begun)
+        await self._check_revision(request)
         await self._agreement.caught_up()
         await self._copies.second_look.at([request.key])
         body = self._machine.names.find(request.key)
@@ -195,12 +195,13 @@ class Objects(ObjectsServicer):
     async def List(self, request: pb.ListRequest, context: Any) -> pb.ListReply:
         _check_count("also", request.also)
         check_prefix(request.prefix)
-        await self._check_begun(request.has_begun)
+        await self._check_revision(request)
         await self._agreement.caught_up()
         keys = self._machine.names.under(request.prefix, request.start_after, LISTED_MAX)
         reply = pb.ListReply(
-            keys=keys, more=len(keys) == LISTED_MAX, cluster_id=self._cluster_id, generation=self._generation
-        )
+            keys=keys, more=len(keys) == LISTED_MAX, cluster_id=self._cluster_id, generation=self._generation,
+            revision=self._machine.names.revision,
+        )  # fmt: skip
         left = LISTED_MAX - len(keys)
         for asked in request.also:
             if not left:
@@ -212,7 +213,7 @@ class Objects(ObjectsServicer):
 
     async def Delete(self, request: pb.DeleteRequest, context: Any) -> pb.DeleteReply:
         _check_count("keys", request.keys)
-        await self._check_begun(request.has_begun)
+        await self._check_revision(request)
         await self._agreement.commit(Delete([check_key(key) for key in request.keys]))
         return pb.DeleteReply()
 

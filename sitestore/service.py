@@ -35,6 +35,7 @@ from sitestore.machine import Machine
 from sitestore.metrics import Metrics
 from sitestore.neighbours import Neighbours
 from sitestore.own_name import OwnName
+from sitestore.set_back import FOR_ALL
 from sitestore.slow_leader import SlowLeader
 from sitestore.spot_check import SpotCheck
 from sitestore.sweeping import Sweeper
@@ -102,6 +103,7 @@ class Service:
         objects = Objects(
             self._machine, agreement, self._copies, self._neighbours, config.peers, config.cluster_id, config.generation
         )
+        self._set_back = objects.set_back
         pb_grpc.add_ObjectsServicer_to_server(objects, self._server)
         pb_grpc.add_SitesServicer_to_server(Sites(agreement, self._copies), self._server)
         pb_grpc.add_OperatorsServicer_to_server(Operators(self.status, self._raft, operators), self._server)
@@ -130,6 +132,8 @@ class Service:
         if self._raft.leadership().leader_id is None:
             needs = "two of three sites must be up and reach each other, and all three while one has an empty folder"
             return f"it hears no leader: {self._raft.leadership().why_none or needs}"
+        if self._set_back.refuses_all:
+            return FOR_ALL
         if self._machine.bodies_hang:
             return f"it takes no files: {DISK_HANGS}"
         if not self._bodies.may_write_files():

@@ -21,10 +21,6 @@ TIMEOUT_S = 10.0
 UNREACHED_S = 60.0  # far more than a restart of a store takes
 CUT_OFF_S, CUT_OFF_S_MAX = 2.0, 32.0  # a store that failed is not asked for so long; twice that the next time
 BEGUN_AGAIN = "the stores have begun again, and may lack what this program wrote before: it has to start anew"
-EMPTY = (
-    "the stores have become empty, so they refuse programs that knew them before. Stop them, and give each site its"
-    " former data_dir, or mount its disk. If you have emptied them on purpose, restart this program"
-)
 
 
 class Meant(TypedDict):
@@ -33,7 +29,7 @@ class Meant(TypedDict):
     cluster_id: str
     generation: int
     no_later: bool
-    has_begun: bool  # the cluster has begun in them, so they are not empty
+    revision: int  # they had come so far in that generation, so they are neither empty nor older copies
 
 
 class Site:

@@ -9,8 +9,8 @@ Calls go back to a store that failed once it has passed a trial, or when there i
 The first listing tells which cluster the stores belong to, and each later request names that cluster. So the store of
 another cluster, at a mistyped address, refuses writes that nobody would read. Datanodes and metasrv begin with a
 listing (generations.py). Requests also name the highest generation that a listing has told of. So the stores that
-were given up by `begin-again` refuse them, when they turn up again. Once a listing has shown that the cluster has
-begun, requests say that too. So three stores that were all started in empty folders refuse them.
+were given up by `begin-again` refuse them, when they turn up again. And requests name the highest revision that an
+answer had. So three stores that were all started in empty folders, or on older copies, refuse them.
 
 A later generation may lack the newest objects. A client that appends to a log must not write behind that hole. So its
 requests say that no later generation may answer them.
@@ -25,7 +25,6 @@ import grpc
 import grpc.aio
 
 from groundwork.core.errors import AlreadyExists, Lost, NotFound, StoreRefused, StoreUnavailable
-from groundwork.objects import generations
 from groundwork.objects.batches import ALONE_MAX, Batches
 from groundwork.objects.keys import check_key, check_prefix
 from groundwork.objects.link import Link
@@ -63,7 +62,7 @@ class SitesStore:
     ) -> None:  # fmt: skip
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
         self._without = without
-        self._meant = Meant(cluster_id=cluster_id, generation=0, no_later=appends, has_begun=False)
+        self._meant = Meant(cluster_id=cluster_id, generation=0, no_later=appends, revision=0)
         self._sites: list[Site] = []
         self._has_listed = False
         self.refusals_for_room = 0  # each store would have said the same, to anybody
@@ -100,7 +99,12 @@ class SitesStore:
         reply: pb.CreateReply = await self._ask(
             _named("create", request.key, request.also), lambda site: site.stub.Create(request, timeout=TIMEOUT_S)
         )
+        self._has_seen(request.generation, reply.revision)
         return reply
+
+    def _has_seen(self, generation: int, revision: int) -> None:
+        if generation == self._meant["generation"] and revision > self._meant["revision"]:
+            self._meant = self._meant | {"revision": revision}
 
     async def _create_many(self, requests: Sequence[pb.CreateRequest]) -> Sequence[pb.CreateReply]:
         first, *also = requests
@@ -158,6 +162,7 @@ class SitesStore:
         for some in _parts(keys):
             request = pb.GetRequest(keys=some, without=self._without, **self._meant)
             reply = await self._read_anywhere(f"get {some[0]}", lambda site: site.stub.Get(request, timeout=TIMEOUT_S))  # noqa: B023  # awaited here
+            self._has_seen(request.generation, reply.revision)
             found += reply.found
         return found
 
@@ -185,8 +190,6 @@ class SitesStore:
             request = pb.ListRequest(prefix=prefix, start_after=after, **self._meant)
             reply = await self._lists.call(request, prefix)
             keys += reply.keys
-            if keys and prefix == generations.PREFIX:
-                self._meant = self._meant | {"has_begun": True}
             if not reply.more:
                 return keys
 
@@ -202,7 +205,9 @@ class SitesStore:
             raise
         self._has_listed = True
         if self._meant["cluster_id"] in ("", reply.cluster_id) and reply.generation >= self._meant["generation"]:
+            seen = self._meant["revision"] if reply.generation == self._meant["generation"] else 0
             self._meant = self._meant | {"cluster_id": reply.cluster_id, "generation": reply.generation}
+            self._meant["revision"] = max(seen, reply.revision)
         return reply
 
     async def _list_many(self, requests: Sequence[pb.ListRequest]) -> Sequence[pb.ListReply]:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from groundwork.core.errors import SET_BACK
 from groundwork.core.words import counted
 from groundwork.protos.metasrv.v1.admin_pb2 import StatusReply
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
@@ -71,6 +72,8 @@ def _judged(found: Found, cluster: StatusReply | None = None) -> tuple[Literal["
     why = "; ".join([*reasons, *_lost(answered)])
     if len(away) > 1:
         return "down", f"{STOPPED} until two sites answer: {why}{_for_the_last(answered)}"
+    if set_back := [reply.waits_for for reply in answered if reply.waits_for.startswith(SET_BACK)]:
+        return "down", f"{STOPPED}, since {set_back[0]}"
     if answered and all(reply.waits_for and not reply.leader_id for reply in answered):
         return "down", f"{STOPPED} until the stores have a leader: {why}{KEEP_DISK if away else '' if full else EMPTY}"
     if full and len(away) + sum(_is_full(reply) or bool(reply.waits_for) for reply in answered) > 1:

@@ -12,9 +12,8 @@ from structlog.testing import capture_logs
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.same_store import check_same_store
-from groundwork.core.errors import BadInput, StoreUnavailable
+from groundwork.core.errors import SET_BACK, BadInput, StoreUnavailable
 from groundwork.objects.directory import DirectoryStore
-from groundwork.objects.site import EMPTY
 from groundwork.raft.again import NextGeneration
 from groundwork.raft.journal import Membership
 from groundwork.raft.storage import open_storage
@@ -259,7 +258,7 @@ async def test_a_leader_that_met_its_store_empty_leaves_a_new_cluster_there_alon
 
 @pytest.mark.slow
 async def test_a_leader_that_empty_stores_refused_leaves_a_new_cluster_there_alone(tmp_path: Path) -> None:
-    """The stores of three sites give it no empty listing. They answer it again once the new cluster has begun."""
+    """The stores of three sites give it no empty listing. They answer it again once the new cluster has come as far."""
     stores = Stores(tmp_path / "stores")
     former, anew = configs(tmp_path / "former", 1)[0], configs(tmp_path / "anew", 1)[0]
     await stores.start()
@@ -278,7 +277,7 @@ async def test_a_leader_that_empty_stores_refused_leaves_a_new_cluster_there_alo
             return (await reached.reached(store, 1)).revision > 0
 
         async def was_refused() -> bool:
-            return any(EMPTY in line.get("reason", "") for line in logged)
+            return any(SET_BACK in line.get("reason", "") for line in logged)
 
         store = stores.client()
         await make_table(former)
@@ -289,7 +288,7 @@ async def test_a_leader_that_empty_stores_refused_leaves_a_new_cluster_there_alo
             await eventually(was_refused)
         await stack.enter_async_context(replica(anew, embedded(anew), store := stores.client()))
         await make_table(anew)
-        await store.create("regions/1/000000/rows", b"")
+        await asyncio.gather(*(store.create(f"regions/1/000000/{number}", b"") for number in range(100)))
         with pytest.raises(BadInput, match="begun anew"):
             async with asyncio.timeout(30):
                 await service.failed()

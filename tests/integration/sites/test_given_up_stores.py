@@ -1,7 +1,6 @@
-"""Stores of another generation, or empty ones, answer at the addresses that a datanode uses."""
+"""Stores of another generation answer at the addresses that a datanode uses."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -9,9 +8,8 @@ import msgspec
 import pytest
 
 from groundwork.core.errors import StoreUnavailable
-from groundwork.objects import generations
-from groundwork.objects.site import BEGUN_AGAIN, EMPTY
-from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
+from groundwork.objects.site import BEGUN_AGAIN
+from groundwork.objects.sites import SitesStore
 from groundwork.runtime.config import ObjectStoreConfig
 from metactl.drill.waiting import until
 from metactl.local.cluster import is_ready
@@ -70,67 +68,6 @@ async def test_p1_who_appends_is_refused_by_stores_that_have_begun_again(tmp_pat
             await asyncio.sleep(0.01)
     finally:
         await asyncio.gather(appender.close(), other.close(), stores.stop())
-
-
-async def _outcome(call: Callable[[], Awaitable[object]]) -> str:
-    """Once the client has its connections back: "done", or "empty" where the stores say that."""
-    while True:
-        try:
-            await call()
-        except StoreUnavailable as error:
-            if EMPTY in str(error):
-                return "empty"
-            await asyncio.sleep(0.01)
-        else:
-            return "done"
-
-
-@pytest.mark.slow
-async def test_p1_stores_that_have_all_become_empty_refuse_who_knew_them(tmp_path: Path) -> None:
-    """P1: all three were started with a wrong data_dir, and acknowledged rows behind a hole in each log."""
-    stores = Stores(tmp_path)
-    await stores.start()
-    store, large = stores.client(), bytes(MESSAGE_BODY_MAX + 1)
-    calls: list[Callable[[], Awaitable[object]]] = [
-        lambda: store.create("small", b"rows"), lambda: store.create("large", large), lambda: store.list(""),
-        lambda: store.get("kept"), lambda: store.get_part("kept", 0, 1), lambda: store.delete(["gone"]),
-    ]  # fmt: skip
-    try:
-        await generations.begin(store, "cluster", 1)
-        await generations.check_begun(store, "cluster")
-        await store.create("kept", b"rows")
-        await stores.move(tmp_path / "wrong")
-        assert [await _outcome(call) for call in calls] == ["empty"] * len(calls)
-        assert await stores.client().list("") == []
-        await stores.move(tmp_path)
-        assert [await _outcome(call) for call in calls] == ["done"] * len(calls)
-    finally:
-        await stores.hang_up()
-        await stores.stop()
-
-
-@pytest.mark.slow
-async def test_one_store_that_is_new_does_not_say_that_all_are_empty(tmp_path: Path) -> None:
-    """It is asked before the others have filled it."""
-    stores = Stores(tmp_path)
-    await stores.start()
-    store = SitesStore([stores.configs["store-1"].listen], None)
-    try:
-        await generations.begin(store, "cluster", 1)
-        await generations.check_begun(store, "cluster")
-        await stores.stop("store-2", "store-3")
-        await stores.lose("store-1")
-        alone = asyncio.create_task(stores.start("store-1"))
-        said = ""
-        while "leader" not in said and EMPTY not in said:
-            with pytest.raises(StoreUnavailable) as refused:
-                await store.create("small", b"rows")
-            said = str(refused.value)
-            await asyncio.sleep(0.01)
-        await asyncio.gather(alone, stores.start("store-2", "store-3"))
-        assert (EMPTY in said, await _outcome(lambda: store.create("small", b"rows"))) == (False, "done")
-    finally:
-        await asyncio.gather(store.close(), stores.stop())
 
 
 @pytest.mark.long

@@ -28,7 +28,7 @@ class CreateRequest(_message.Message):
     ALSO_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
-    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     body: _builtins.bytes
     cluster_id: _builtins.str
@@ -37,8 +37,8 @@ class CreateRequest(_message.Message):
     """here and below: the highest that a ListReply had. A store of a lower one must not answer"""
     no_later: _builtins.bool
     """here and below: neither must a store of a higher one, unless `generation` is 0"""
-    has_begun: _builtins.bool
-    """here and below: a ListReply had a marker of a generation. Stores without any must not answer"""
+    revision: _builtins.int
+    """here and below: the highest that a reply of this generation had. Stores with less must not answer"""
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateRequest]:
         """more of them, each as if it came by itself; only `key` and `body` count"""
@@ -52,11 +52,11 @@ class CreateRequest(_message.Message):
         also: _abc.Iterable[Global___CreateRequest] | None = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
-        has_begun: _builtins.bool = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "key", b"key", "no_later", b"no_later"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "body", b"body", "cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "no_later", b"no_later", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -68,8 +68,11 @@ class CreateReply(_message.Message):
 
     EXISTED_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     existed: _builtins.bool
     """then nothing was changed"""
+    revision: _builtins.int
+    """what the store that answers has applied; 0 for a request of another generation"""
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___CreateReply]:
         """to the first ones of `also`; the others were not begun. An older store has none"""
@@ -79,10 +82,11 @@ class CreateReply(_message.Message):
         *,
         existed: _builtins.bool = ...,
         also: _abc.Iterable[Global___CreateReply] | None = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "existed", b"existed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "existed", b"existed", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -100,7 +104,7 @@ class PutRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
-    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     piece: _builtins.bytes
     size: _builtins.int
@@ -108,7 +112,7 @@ class PutRequest(_message.Message):
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
-    has_begun: _builtins.bool
+    revision: _builtins.int
     def __init__(
         self,
         *,
@@ -118,11 +122,11 @@ class PutRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
-        has_begun: _builtins.bool = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "key", b"key", "no_later", b"no_later", "piece", b"piece", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "key", b"key", "no_later", b"no_later", "piece", b"piece", "revision", b"revision", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -138,7 +142,7 @@ class GetRequest(_message.Message):
     PING_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
-    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     without: _builtins.str
     """the address of a store that is not asked for what this one lacks: as if it were lost"""
     cluster_id: _builtins.str
@@ -146,7 +150,7 @@ class GetRequest(_message.Message):
     """only whether this process answers and its disk does not hang: the leader is not asked"""
     generation: _builtins.int
     no_later: _builtins.bool
-    has_begun: _builtins.bool
+    revision: _builtins.int
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -158,11 +162,11 @@ class GetRequest(_message.Message):
         ping: _builtins.bool = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
-        has_begun: _builtins.bool = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "keys", b"keys", "no_later", b"no_later", "ping", b"ping", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "no_later", b"no_later", "ping", b"ping", "revision", b"revision", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -173,6 +177,9 @@ class GetReply(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     FOUND_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
+    revision: _builtins.int
+    """as in CreateReply"""
     @_builtins.property
     def found(self) -> _containers.RepeatedCompositeFieldContainer[Global___Found]:
         """in the order of the keys"""
@@ -181,10 +188,11 @@ class GetReply(_message.Message):
         self,
         *,
         found: _abc.Iterable[Global___Found] | None = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["found", b"found"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["found", b"found", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -231,7 +239,7 @@ class ReadRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
-    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     start: _builtins.int
     end: _builtins.int
@@ -241,7 +249,7 @@ class ReadRequest(_message.Message):
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
-    has_begun: _builtins.bool
+    revision: _builtins.int
     def __init__(
         self,
         *,
@@ -252,11 +260,11 @@ class ReadRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
-        has_begun: _builtins.bool = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "generation", b"generation", "has_begun", b"has_begun", "key", b"key", "no_later", b"no_later", "start", b"start", "without", b"without"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "end", b"end", "generation", b"generation", "key", b"key", "no_later", b"no_later", "revision", b"revision", "start", b"start", "without", b"without"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -301,14 +309,14 @@ class ListRequest(_message.Message):
     ALSO_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
-    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     prefix: _builtins.str
     """a folder, with its '/'"""
     start_after: _builtins.str
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
-    has_begun: _builtins.bool
+    revision: _builtins.int
     @_builtins.property
     def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListRequest]:
         """more of them; only `prefix` and `start_after` count"""
@@ -322,11 +330,11 @@ class ListRequest(_message.Message):
         also: _abc.Iterable[Global___ListRequest] | None = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
-        has_begun: _builtins.bool = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "no_later", b"no_later", "prefix", b"prefix", "start_after", b"start_after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "no_later", b"no_later", "prefix", b"prefix", "revision", b"revision", "start_after", b"start_after"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -341,12 +349,15 @@ class ListReply(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     ALSO_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     more: _builtins.bool
     """ask again, after the last of these"""
     cluster_id: _builtins.str
     """of the store that answers, without its generation"""
     generation: _builtins.int
     """of the store that answers. An older store says none"""
+    revision: _builtins.int
+    """what it has applied in that generation"""
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """sorted"""
@@ -363,10 +374,11 @@ class ListReply(_message.Message):
         cluster_id: _builtins.str = ...,
         also: _abc.Iterable[Global___ListReply] | None = ...,
         generation: _builtins.int = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "more", b"more"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["also", b"also", "cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "more", b"more", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -380,11 +392,11 @@ class DeleteRequest(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     NO_LATER_FIELD_NUMBER: _builtins.int
-    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     generation: _builtins.int
     no_later: _builtins.bool
-    has_begun: _builtins.bool
+    revision: _builtins.int
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -394,11 +406,11 @@ class DeleteRequest(_message.Message):
         cluster_id: _builtins.str = ...,
         generation: _builtins.int = ...,
         no_later: _builtins.bool = ...,
-        has_begun: _builtins.bool = ...,
+        revision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "has_begun", b"has_begun", "keys", b"keys", "no_later", b"no_later"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "generation", b"generation", "keys", b"keys", "no_later", b"no_later", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

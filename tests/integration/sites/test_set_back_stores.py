@@ -1,0 +1,129 @@
+"""All three stores start in empty folders, or on older copies, while their clients run."""
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from groundwork.core.errors import StoreUnavailable
+from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
+from metasrv.core.stores import STOPPED, told
+from sitestore import set_back
+from sitestore.set_back import FOR_ALL, FOR_ONE
+from tests.integration.raft.cluster import until
+from tests.stores import Stores
+
+pytestmark = pytest.mark.slow
+Call = Callable[[], Awaitable[object]]
+
+
+@asynccontextmanager
+async def _clients(stores: Stores, *appends: bool) -> AsyncIterator[list[SitesStore]]:
+    """Those of the first store alone. All stores are stopped in the end."""
+    clients = [SitesStore([stores.configs["store-1"].listen], None, appends=one) for one in appends]
+    await stores.start()
+    try:
+        yield clients
+    finally:
+        await asyncio.gather(*(client.close() for client in clients), stores.stop())
+
+
+async def _outcome(call: Call) -> str:
+    """Once the client has its connection back: "done", or the refusal of stores that were set back."""
+    while True:
+        try:
+            await call()
+        except StoreUnavailable as error:
+            if refusal := next((one for one in (FOR_ALL, FOR_ONE) if one in str(error)), None):
+                return refusal
+            await asyncio.sleep(0.01)
+        else:
+            return "done"
+
+
+async def _set_back(stores: Stores, store: SitesStore, folder: Path) -> None:
+    """They go on from a copy in that folder, which lacks what this client wrote behind it."""
+    await store.create("old", b"rows")
+    await stores.stop()
+    shutil.copytree(stores.folder, folder)
+    await stores.start()
+    assert await _outcome(lambda: store.list("lane/")) == "done"
+    for number in range(20):
+        await store.create(f"lane/{number}", b"rows")
+    await stores.move(folder)
+
+
+async def test_p1_stores_that_have_all_become_empty_refuse_who_knew_them(tmp_path: Path) -> None:
+    """P1: all three were started with a wrong data_dir, and acknowledged rows behind a hole in each log."""
+    stores, large = Stores(tmp_path), bytes(MESSAGE_BODY_MAX + 1)
+    async with _clients(stores, False, False) as (store, new):
+        calls: list[Call] = [
+            lambda: store.create("small", b"rows"), lambda: store.create("large", large), lambda: store.list(""),
+            lambda: store.get("kept"), lambda: store.get_part("kept", 0, 1), lambda: store.delete(["gone"]),
+        ]  # fmt: skip
+        await store.create("kept", b"rows")
+        await store.list("")
+        await stores.move(tmp_path / "wrong")
+        assert [await _outcome(call) for call in calls] == [FOR_ONE] * len(calls)
+        assert await new.list("") == [], "a program that appends to no log holds up nobody else"
+        await stores.move(tmp_path)
+        assert [await _outcome(call) for call in calls] == ["done"] * len(calls)
+
+
+async def test_p1_older_copies_refuse_everybody_while_a_datanode_has_seen_more(tmp_path: Path) -> None:
+    """P1: they acknowledged rows behind a hole, and the logs that they flushed were trimmed in the right folders."""
+    stores = Stores(tmp_path / "right")
+    async with _clients(stores, True, True) as (store, restarted):
+        await _set_back(stores, store, tmp_path / "older")
+        assert await _outcome(lambda: store.create("lane/20", b"rows")) == FOR_ALL
+        assert await _outcome(lambda: restarted.create("seal", b"")) == FOR_ALL
+        found = {name: service.status() for name, service in stores.running.items()}
+        assert told(found) == f"{STOPPED}, since {FOR_ALL}"
+        await stores.move(tmp_path / "right")
+        assert await _outcome(lambda: store.create("lane/20", b"rows")) == "done"
+        assert len(await store.list("lane/")) == 21
+
+
+async def test_older_copies_go_on_once_the_datanode_that_saw_more_has_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also where nobody restarts the stores."""
+    monkeypatch.setattr(set_back, "REMEMBERED_S", 0.2)
+    stores = Stores(tmp_path / "right")
+    async with _clients(stores, True, True) as (store, restarted):
+        await _set_back(stores, store, tmp_path / "older")
+        assert await _outcome(lambda: store.list("")) == FOR_ALL
+        await until(lambda: not stores.running["store-1"].waits_for(), "it has forgotten that datanode")
+        assert await restarted.list("") == ["old"]
+
+
+async def test_one_store_that_is_new_does_not_say_that_all_are_empty(tmp_path: Path) -> None:
+    """It is asked before the others have filled it."""
+    stores = Stores(tmp_path)
+    async with _clients(stores, True) as (store,):
+        await store.create("kept", b"rows")
+        await store.list("")
+        await stores.stop("store-2", "store-3")
+        await stores.lose("store-1")
+        alone, said = asyncio.create_task(stores.start("store-1")), ""
+        while "leader" not in said and FOR_ALL not in said:
+            with pytest.raises(StoreUnavailable) as refused:
+                await store.create("small", b"rows")
+            said = str(refused.value)
+            await asyncio.sleep(0.01)
+        await asyncio.gather(alone, stores.start("store-2", "store-3"))
+        assert (FOR_ALL in said, await _outcome(lambda: store.create("small", b"rows"))) == (False, "done")
+
+
+async def test_a_revision_of_an_earlier_generation_does_not_count(tmp_path: Path) -> None:
+    """Stores that have begun again may have less. A frontend or a backup goes on with them."""
+    stores = Stores(tmp_path)
+    async with _clients(stores, False) as (store,):
+        await store.create("kept", b"rows")
+        await store.list("")
+        stores.begin_generation(2)
+        await stores.move(tmp_path / "next")
+        assert [await _outcome(lambda: store.list("")) for _ in range(2)] == ["done", "done"]

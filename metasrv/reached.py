@@ -12,7 +12,7 @@ from typing import NamedTuple
 import structlog
 
 from groundwork.core.consensus import Consensus, Leadership
-from groundwork.core.errors import SET_BACK, AlreadyExists, BadInput, NotLeader, StoreUnavailable
+from groundwork.core.errors import AlreadyExists, BadInput, NotLeader, StoreUnavailable
 from groundwork.core.ports import Clock, ObjectStore
 from groundwork.objects import generations
 from metasrv.again import ASK_AGAIN_MS, generation_after
@@ -136,8 +136,7 @@ class SetBackWatch:
             except _Empty as error:  # that it has no note says nothing
                 self._not_noted(error)
                 await self._clock.sleep(NOTE_MS)
-            except (AlreadyExists, StoreUnavailable) as error:
-                self._met_empty |= SET_BACK in str(error)
+            except (AlreadyExists, StoreUnavailable):
                 await self._clock.sleep(ASK_AGAIN_MS)
         if self._is_foreign:
             raise BadInput(
@@ -196,6 +195,6 @@ class SetBackWatch:
 
     def _not_noted(self, error: StoreUnavailable) -> None:
         log.info("revision_not_noted", reason=str(error), means="it is tried again")
-        if isinstance(error, _Empty) or SET_BACK in str(error):  # the stores of three sites say it themselves
+        if isinstance(error, _Empty):
             self._met_empty, self._checked = True, (0, False)
         self._changed.set()

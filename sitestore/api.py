@@ -53,7 +53,7 @@ class Objects(ObjectsServicer):
 
     def _check_revision(self, request: Request) -> Awaitable[None]:
         """Raise StoreUnavailable where the stores have less than their clients have seen."""
-        return self.set_back.check(request.revision if request.generation == self._generation else 0, request.no_later)
+        return self.set_back.check(request.revision if request.generation == self._generation else 0)
 
     def _revision_for(self, request: Request) -> int:
         return self._machine.names.revision if request.generation == self._generation else 0

@@ -35,7 +35,7 @@ from sitestore.machine import Machine
 from sitestore.metrics import Metrics
 from sitestore.neighbours import Neighbours
 from sitestore.own_name import OwnName
-from sitestore.set_back import FOR_ALL
+from sitestore.set_back import REFUSAL
 from sitestore.slow_leader import SlowLeader
 from sitestore.spot_check import SpotCheck
 from sitestore.sweeping import Sweeper
@@ -133,7 +133,7 @@ class Service:
             needs = "two of three sites must be up and reach each other, and all three while one has an empty folder"
             return f"it hears no leader: {self._raft.leadership().why_none or needs}"
         if self._set_back.refuses_all:
-            return FOR_ALL
+            return REFUSAL
         if self._machine.bodies_hang:
             return f"it takes no files: {DISK_HANGS}"
         if not self._bodies.may_write_files():

@@ -1,9 +1,8 @@
 """All three stores may start in empty folders at once, or on older copies. Only programs that kept running know that.
 
-Each request names the highest revision that its client has seen. Stores that have less refuse it: a log would go on
-behind a hole, here and again in the right folders. A datanode that restarts has seen nothing, and its writes would
-bring these stores up to that revision. So everybody is refused for as long as a datanode that has seen more keeps
-asking. Any other program is refused alone: one that was forgotten on some host must not stop the cluster.
+Each request of a datanode or of metasrv names the highest revision that it has seen. Stores that have less refuse it:
+a log would go on behind a hole, here and again in the right folders. A datanode that restarts has seen nothing, and its
+writes would bring these stores up to that revision. So everybody is refused for as long as the first keeps asking.
 """
 
 import asyncio
@@ -15,11 +14,10 @@ from sitestore.agreement import Agreement
 from sitestore.machine import Machine
 
 REMEMBERED_S = 2 * CUT_OFF_S_MAX  # a client that was refused asks again sooner
-FOR_ALL = (
-    f"{SET_BACK}: a datanode that still runs has seen more in them. Stop the stores, and give each its newest data_dir."
-    " To go on without what is missing, stop all datanodes and metasrv, and restart the stores first"
+REFUSAL = (
+    f"{SET_BACK}: a datanode or a metasrv that still runs has seen more in them. Stop the stores, and give each its"
+    " newest data_dir. To go on without what is missing, stop all datanodes and metasrv, and restart the stores first"
 )
-FOR_ONE = f"{SET_BACK}: this program has seen more in them. If that was done on purpose, restart this program"
 
 
 class SetBack:
@@ -31,18 +29,15 @@ class SetBack:
 
     @property
     def refuses_all(self) -> bool:
-        """Whether a datanode has lately seen more than the stores have."""
+        """Whether a client has lately seen more than the stores have."""
         return self._machine.names.revision < self._seen and asyncio.get_running_loop().time() < self._until_s
 
-    async def check(self, seen: int, appends: bool) -> None:
-        """Raise StoreUnavailable where the stores have less than this client has seen, or one that appends to a log."""
+    async def check(self, seen: int) -> None:
+        """Raise StoreUnavailable where the stores have less than this client has seen, or than another has."""
         if self._machine.names.revision < seen:
             await self._agreement.caught_up()  # this site alone may be new, or behind
-        is_ahead = self._machine.names.revision < seen
-        if is_ahead and appends:
+        if self._machine.names.revision < seen:
             self._seen = max(seen, self._seen if self.refuses_all else 0)
             self._until_s = asyncio.get_running_loop().time() + REMEMBERED_S
         if self.refuses_all:
-            raise StoreUnavailable(FOR_ALL)
-        if is_ahead:
-            raise StoreUnavailable(FOR_ONE)
+            raise StoreUnavailable(REFUSAL)

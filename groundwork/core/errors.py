@@ -85,7 +85,7 @@ class Lost(Damaged):
 
 LATER_ROUND = "a later attempt of its sender took its place"  # frontends know this refusal by its words
 ANOTHER_NODE = "this is datanode "  # and this one by how it begins
-SET_BACK = "the stores have become empty, or are older copies"  # metasrv and metactl know this one by these words
+SET_BACK = "the stores have become empty, or are older copies"  # `metactl stores` knows this one by these words
 OR_DAMAGED = "If no newer release has run, it is damaged"  # for a version that no checksum covers
 
 

@@ -9,8 +9,11 @@ Calls go back to a store that failed once it has passed a trial, or when there i
 The first listing tells which cluster the stores belong to, and each later request names that cluster. So the store of
 another cluster, at a mistyped address, refuses writes that nobody would read. Datanodes and metasrv begin with a
 listing (generations.py). Requests also name the highest generation that a listing has told of. So the stores that
-were given up by `begin-again` refuse them, when they turn up again. And requests name the highest revision that an
-answer had. So three stores that were all started in empty folders, or on older copies, refuse them.
+were given up by `begin-again` refuse them, when they turn up again.
+
+Datanodes and metasrv, which give a `cluster_id`, also name the highest revision that an answer had. Three stores that
+were all started in empty folders, or on older copies, then refuse everybody. Other programs name none: one that was
+forgotten on some host must not stop the cluster.
 
 A later generation may lack the newest objects. A client that appends to a log must not write behind that hole. So its
 requests say that no later generation may answer them.
@@ -61,7 +64,7 @@ class SitesStore:
         alone_max: int = ALONE_MAX, cluster_id: str = "", appends: bool = False,
     ) -> None:  # fmt: skip
         self._addresses, self._tls, self._logged_bytes = addresses, tls, logged_bytes
-        self._without = without
+        self._without, self._names_revision = without, bool(cluster_id)
         self._meant = Meant(cluster_id=cluster_id, generation=0, no_later=appends, revision=0)
         self._sites: list[Site] = []
         self._has_listed = False
@@ -103,7 +106,7 @@ class SitesStore:
         return reply
 
     def _has_seen(self, generation: int, revision: int) -> None:
-        if generation == self._meant["generation"] and revision > self._meant["revision"]:
+        if self._names_revision and generation == self._meant["generation"] and revision > self._meant["revision"]:
             self._meant = self._meant | {"revision": revision}
 
     async def _create_many(self, requests: Sequence[pb.CreateRequest]) -> Sequence[pb.CreateReply]:
@@ -205,9 +208,10 @@ class SitesStore:
             raise
         self._has_listed = True
         if self._meant["cluster_id"] in ("", reply.cluster_id) and reply.generation >= self._meant["generation"]:
-            seen = self._meant["revision"] if reply.generation == self._meant["generation"] else 0
+            if reply.generation > self._meant["generation"]:
+                self._meant = self._meant | {"revision": 0}
             self._meant = self._meant | {"cluster_id": reply.cluster_id, "generation": reply.generation}
-            self._meant["revision"] = max(seen, reply.revision)
+            self._has_seen(reply.generation, reply.revision)
         return reply
 
     async def _list_many(self, requests: Sequence[pb.ListRequest]) -> Sequence[pb.ListReply]:

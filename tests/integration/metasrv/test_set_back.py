@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.client.same_store import check_same_store
-from groundwork.core.errors import SET_BACK, BadInput, StoreUnavailable
+from groundwork.core.errors import BadInput, StoreUnavailable
 from groundwork.objects.directory import DirectoryStore
 from groundwork.raft.again import NextGeneration
 from groundwork.raft.journal import Membership
@@ -36,7 +36,6 @@ from tests.integration.metasrv.world import (
     trio,
 )
 from tests.sim.workers import InlineWorkers
-from tests.stores import Stores
 
 
 def _notes(config: MetasrvConfig) -> list[int]:
@@ -254,41 +253,3 @@ async def test_a_leader_that_met_its_store_empty_leaves_a_new_cluster_there_alon
                 async with asyncio.timeout(10):
                     await service.failed()
     await _make_tables(anew, "later")
-
-
-@pytest.mark.slow
-async def test_a_leader_that_empty_stores_refused_leaves_a_new_cluster_there_alone(tmp_path: Path) -> None:
-    """The stores of three sites give it no empty listing. They answer it again once the new cluster has come as far."""
-    stores = Stores(tmp_path / "stores")
-    former, anew = configs(tmp_path / "former", 1)[0], configs(tmp_path / "anew", 1)[0]
-    await stores.start()
-    async with AsyncExitStack() as stack:
-        stack.push_async_callback(stores.stop)
-        stack.push_async_callback(stores.hang_up)
-        service = await stack.enter_async_context(replica(former, embedded(former), stores.client()))
-
-        async def make_table(config: MetasrvConfig) -> None:
-            async with client([config.listen]) as routes:
-                await routes.ready()
-                async with datanode(config.listen, "dn-1"):
-                    await routes.create_table("cpu", CPU)
-
-        async def is_noted() -> bool:
-            return (await reached.reached(store, 1)).revision > 0
-
-        async def was_refused() -> bool:
-            return any(SET_BACK in line.get("reason", "") for line in logged)
-
-        store = stores.client()
-        await make_table(former)
-        await eventually(is_noted)
-        await stores.move(tmp_path / "empty")
-        with capture_logs() as logged:
-            await service._proposer.propose(commands.Note(kind="leader", sentence="something to note"))
-            await eventually(was_refused)
-        await stack.enter_async_context(replica(anew, embedded(anew), store := stores.client()))
-        await make_table(anew)
-        await asyncio.gather(*(store.create(f"regions/1/000000/{number}", b"") for number in range(100)))
-        with pytest.raises(BadInput, match="begun anew"):
-            async with asyncio.timeout(30):
-                await service.failed()

@@ -12,7 +12,7 @@ from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
 from metasrv.core.stores import STOPPED, told
 from sitestore import set_back
-from sitestore.set_back import FOR_ALL, FOR_ONE
+from sitestore.set_back import REFUSAL
 from tests.integration.raft.cluster import until
 from tests.stores import Stores
 
@@ -21,9 +21,10 @@ Call = Callable[[], Awaitable[object]]
 
 
 @asynccontextmanager
-async def _clients(stores: Stores, *appends: bool) -> AsyncIterator[list[SitesStore]]:
-    """Those of the first store alone. All stores are stopped in the end."""
-    clients = [SitesStore([stores.configs["store-1"].listen], None, appends=one) for one in appends]
+async def _clients(stores: Stores, *of_cluster: bool) -> AsyncIterator[list[SitesStore]]:
+    """Those of the first store alone, each as a datanode has it, or as a backup. All stores stop in the end."""
+    first = stores.configs["store-1"]
+    clients = [SitesStore([first.listen], None, cluster_id=first.cluster_id if one else "") for one in of_cluster]
     await stores.start()
     try:
         yield clients
@@ -37,8 +38,8 @@ async def _outcome(call: Call) -> str:
         try:
             await call()
         except StoreUnavailable as error:
-            if refusal := next((one for one in (FOR_ALL, FOR_ONE) if one in str(error)), None):
-                return refusal
+            if REFUSAL in str(error):
+                return REFUSAL
             await asyncio.sleep(0.01)
         else:
             return "done"
@@ -59,16 +60,16 @@ async def _set_back(stores: Stores, store: SitesStore, folder: Path) -> None:
 async def test_p1_stores_that_have_all_become_empty_refuse_who_knew_them(tmp_path: Path) -> None:
     """P1: all three were started with a wrong data_dir, and acknowledged rows behind a hole in each log."""
     stores, large = Stores(tmp_path), bytes(MESSAGE_BODY_MAX + 1)
-    async with _clients(stores, False, False) as (store, new):
+    async with _clients(stores, True, False) as (store, backup):
         calls: list[Call] = [
             lambda: store.create("small", b"rows"), lambda: store.create("large", large), lambda: store.list(""),
             lambda: store.get("kept"), lambda: store.get_part("kept", 0, 1), lambda: store.delete(["gone"]),
         ]  # fmt: skip
         await store.create("kept", b"rows")
-        await store.list("")
+        assert await store.list("") == await backup.list("") == ["kept"]
         await stores.move(tmp_path / "wrong")
-        assert [await _outcome(call) for call in calls] == [FOR_ONE] * len(calls)
-        assert await new.list("") == [], "a program that appends to no log holds up nobody else"
+        assert await _outcome(lambda: backup.list("")) == "done", "it may have been forgotten, so it stops nobody"
+        assert [await _outcome(call) for call in calls] == [REFUSAL] * len(calls)
         await stores.move(tmp_path)
         assert [await _outcome(call) for call in calls] == ["done"] * len(calls)
 
@@ -78,10 +79,10 @@ async def test_p1_older_copies_refuse_everybody_while_a_datanode_has_seen_more(t
     stores = Stores(tmp_path / "right")
     async with _clients(stores, True, True) as (store, restarted):
         await _set_back(stores, store, tmp_path / "older")
-        assert await _outcome(lambda: store.create("lane/20", b"rows")) == FOR_ALL
-        assert await _outcome(lambda: restarted.create("seal", b"")) == FOR_ALL
+        assert await _outcome(lambda: store.create("lane/20", b"rows")) == REFUSAL
+        assert await _outcome(lambda: restarted.create("seal", b"")) == REFUSAL
         found = {name: service.status() for name, service in stores.running.items()}
-        assert told(found) == f"{STOPPED}, since {FOR_ALL}"
+        assert told(found) == f"{STOPPED}, since {REFUSAL}"
         await stores.move(tmp_path / "right")
         assert await _outcome(lambda: store.create("lane/20", b"rows")) == "done"
         assert len(await store.list("lane/")) == 21
@@ -95,7 +96,7 @@ async def test_older_copies_go_on_once_the_datanode_that_saw_more_has_ended(
     stores = Stores(tmp_path / "right")
     async with _clients(stores, True, True) as (store, restarted):
         await _set_back(stores, store, tmp_path / "older")
-        assert await _outcome(lambda: store.list("")) == FOR_ALL
+        assert await _outcome(lambda: store.list("")) == REFUSAL
         await until(lambda: not stores.running["store-1"].waits_for(), "it has forgotten that datanode")
         assert await restarted.list("") == ["old"]
 
@@ -109,19 +110,19 @@ async def test_one_store_that_is_new_does_not_say_that_all_are_empty(tmp_path: P
         await stores.stop("store-2", "store-3")
         await stores.lose("store-1")
         alone, said = asyncio.create_task(stores.start("store-1")), ""
-        while "leader" not in said and FOR_ALL not in said:
+        while "leader" not in said and REFUSAL not in said:
             with pytest.raises(StoreUnavailable) as refused:
                 await store.create("small", b"rows")
             said = str(refused.value)
             await asyncio.sleep(0.01)
         await asyncio.gather(alone, stores.start("store-2", "store-3"))
-        assert (FOR_ALL in said, await _outcome(lambda: store.create("small", b"rows"))) == (False, "done")
+        assert (REFUSAL in said, await _outcome(lambda: store.create("small", b"rows"))) == (False, "done")
 
 
 async def test_a_revision_of_an_earlier_generation_does_not_count(tmp_path: Path) -> None:
-    """Stores that have begun again may have less. A frontend or a backup goes on with them."""
+    """Stores that have begun again may have less. metasrv goes on with them."""
     stores = Stores(tmp_path)
-    async with _clients(stores, False) as (store,):
+    async with _clients(stores, True) as (store,):
         await store.create("kept", b"rows")
         await store.list("")
         stores.begin_generation(2)

@@ -155,7 +155,8 @@ class NodeStore:
 
     def __init__(self, host: "Host", node: SimObjectStore) -> None:
         self._node, sizes = node, host.world.sizes
-        self._sites = SitesStore(nearest(host), None, sizes.logged_bytes, alone_max=sizes.alone_max)
+        cluster_id = host.world.stores[0].cluster
+        self._sites = SitesStore(nearest(host), None, sizes.logged_bytes, "", sizes.alone_max, cluster_id)
         self._gathers = not sizes.alone_max
         self._leaving: asyncio.Event | None = None
 

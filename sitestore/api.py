@@ -13,6 +13,7 @@ from groundwork.core.manifest import is_manifest
 from groundwork.objects.keys import METADATA, check_key, check_prefix
 from groundwork.protos.sitestore.v1 import sitestore_pb2 as pb
 from groundwork.protos.sitestore.v1.sitestore_pb2_grpc import ObjectsServicer, OperatorsServicer, SitesServicer
+from groundwork.runtime.rpc_checks import certificate_names
 from groundwork.runtime.uploads import field_head
 from sitestore.agreement import Agreement
 from sitestore.copies import Copies
@@ -51,16 +52,17 @@ class Objects(ObjectsServicer):
         self._shared_creates = asyncio.Semaphore(SHARED_CREATES_MAX)
         self.set_back = SetBack(machine, agreement)
 
-    def _check_revision(self, request: Request) -> Awaitable[None]:
+    def _check_revision(self, request: Request, context: Any) -> Awaitable[None]:
         """Raise StoreUnavailable where the stores have less than their clients have seen."""
-        return self.set_back.check(request.revision if request.generation == self._generation else 0)
+        seen = request.revision if request.generation == self._generation else 0
+        return self.set_back.check(seen, lambda: ", ".join(sorted(certificate_names(context.auth_context()) or ())))
 
     def _revision_for(self, request: Request) -> int:
         return self._machine.names.revision if request.generation == self._generation else 0
 
     async def Create(self, request: pb.CreateRequest, context: Any) -> pb.CreateReply:
         _check_count("also", request.also)
-        await self._check_revision(request)
+        await self._check_revision(request, context)
         taken = [self._checked(request)]
         with contextlib.suppress(BadInput, StoreUnavailable):  # that one is not begun: sent by itself, it is told why
             taken.extend(map(self._checked, request.also))
@@ -86,7 +88,7 @@ class Objects(ObjectsServicer):
         self._agreement.check_disk()
         if not first.size:
             raise BadInput("size", "an empty body is created, and not put in pieces")
-        await self._check_revision(first)
+        await self._check_revision(first, context)
         self._neighbours.check_room()
         # A file is named after this site's place in the log. Far behind the others, it would be too old from the start.
         is_behind = self._neighbours.missed(self._machine.names.revision) != 0
@@ -129,7 +131,7 @@ class Objects(ObjectsServicer):
             return pb.GetReply()
         _check_count("keys", request.keys)
         without = self._store_at(request.without)
-        await self._check_revision(request)
+        await self._check_revision(request, context)
         await self._agreement.caught_up()
         await self._copies.second_look.at(request.keys)
         reply = pb.GetReply(revision=self._revision_for(request))
@@ -163,7 +165,7 @@ class Objects(ObjectsServicer):
 
     async def Read(self, request: pb.ReadRequest, context: Any) -> AsyncIterator[pb.Piece]:
         without = self._store_at(request.without)
-        await self._check_revision(request)
+        await self._check_revision(request, context)
         await self._agreement.caught_up()
         await self._copies.second_look.at([request.key])
         body = self._machine.names.find(request.key)
@@ -195,7 +197,7 @@ class Objects(ObjectsServicer):
     async def List(self, request: pb.ListRequest, context: Any) -> pb.ListReply:
         _check_count("also", request.also)
         check_prefix(request.prefix)
-        await self._check_revision(request)
+        await self._check_revision(request, context)
         await self._agreement.caught_up()
         keys = self._machine.names.under(request.prefix, request.start_after, LISTED_MAX)
         reply = pb.ListReply(
@@ -213,7 +215,7 @@ class Objects(ObjectsServicer):
 
     async def Delete(self, request: pb.DeleteRequest, context: Any) -> pb.DeleteReply:
         _check_count("keys", request.keys)
-        await self._check_revision(request)
+        await self._check_revision(request, context)
         await self._agreement.commit(Delete([check_key(key) for key in request.keys]))
         return pb.DeleteReply()
 

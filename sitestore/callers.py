@@ -66,7 +66,12 @@ class Callers(CheckedCalls):
 
 
 def _is_of_copies(call: str, request: Any) -> bool:
-    """Whether it writes or reads the files of COPY alone. The later pieces of a large one have no name."""
+    """Whether it writes or reads the files of COPY alone. The later pieces of a large one have no name.
+
+    A request that names a revision could make the stores refuse everybody (set_back.py).
+    """
+    if request.revision:
+        return False
     if call == "Create":
         return all(one.key.startswith(COPIES_FOLDER) for one in (request, *request.also))
     keys = request.keys if call == "Get" else [request.key] if call in ("Put", "Read") else [""]

@@ -361,6 +361,8 @@ async def test_certificates_say_who_may_ask_for_what(tmp_path: Path) -> None:
     async with aio_channel(stores.configs["store-1"].listen, authority.issue("fe-1")) as channel:
         with pytest.raises(grpc.aio.AioRpcError, match="ask a datanode"):
             await ObjectsStub(channel).Create(pb.CreateRequest(key="copies/u", also=[pb.CreateRequest(key="lanes/u")]))
+        with pytest.raises(grpc.aio.AioRpcError, match="ask a datanode"):  # it would make the stores refuse everybody
+            await ObjectsStub(channel).Get(pb.GetRequest(generation=1, revision=1 << 63))
     addresses = [config.listen for config in stores.configs.values()]
     # The first store looked for the others before they had started. That is told only once it is three seconds old.
     await until(lambda: not any(store.status().away for store in stores.running.values()), "they hear each other")

@@ -7,12 +7,14 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from groundwork.core.errors import StoreUnavailable
 from groundwork.objects.sites import MESSAGE_BODY_MAX, SitesStore
 from metasrv.core.stores import STOPPED, told
 from sitestore import set_back
 from sitestore.set_back import REFUSAL
+from tests.authority import Authority
 from tests.integration.raft.cluster import until
 from tests.stores import Stores
 
@@ -117,6 +119,25 @@ async def test_one_store_that_is_new_does_not_say_that_all_are_empty(tmp_path: P
             await asyncio.sleep(0.01)
         await asyncio.gather(alone, stores.start("store-2", "store-3"))
         assert (REFUSAL in said, await _outcome(lambda: store.create("small", b"rows"))) == (False, "done")
+
+
+async def test_the_log_says_who_has_seen_more(tmp_path: Path) -> None:
+    """Once, by its certificate. It may be a datanode that was forgotten when the cluster was set up anew."""
+    authority = Authority(tmp_path)
+    stores = Stores(tmp_path, tls=authority.issue)
+    first = stores.configs["store-1"]
+    store = SitesStore([first.listen], authority.issue("dn-7"), cluster_id=first.cluster_id)
+    await stores.start()
+    try:
+        await store.create("kept", b"rows")
+        await store.list("")
+        await stores.move(tmp_path / "wrong")
+        with capture_logs() as logged:
+            assert [await _outcome(lambda: store.list("")) for _ in range(2)] == [REFUSAL] * 2
+    finally:
+        await asyncio.gather(store.close(), stores.stop())
+    (who,) = [line["seen_by"] for line in logged if line["event"] == "stores_were_set_back"]
+    assert "dn-7" in who
 
 
 async def test_a_revision_of_an_earlier_generation_does_not_count(tmp_path: Path) -> None:

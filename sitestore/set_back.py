@@ -2,7 +2,8 @@
 
 Each request of a datanode or of metasrv names the highest revision that it has seen. Stores that have less refuse it:
 a log would go on behind a hole, here and again in the right folders. A datanode that restarts has seen nothing, and its
-writes would bring these stores up to that revision. So everybody is refused for as long as the first keeps asking.
+writes would bring these stores up to that revision. So everybody is refused for as long as a client that has seen more
+keeps asking.
 """
 
 import asyncio

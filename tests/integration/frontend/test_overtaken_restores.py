@@ -107,16 +107,21 @@ def _hold_manifests(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
     return go
 
 
+async def _gives_up(one: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A restore ends since its table does not serve."""
+    with monkeypatch.context() as patch:
+        patch.setattr("metasrv_backup.cluster.OPEN_MS_MAX", 0)
+        with pytest.raises(Unknown, match="do not serve yet"):
+            await one.restore("d")
+
+
 async def test_the_id_of_a_table_that_is_being_dropped_is_not_used_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The drop ended just before the table was made again. The restore was done, and no frontend had the table."""
     async with _dropped(tmp_path) as (w, one):
         go = _hold_manifests(monkeypatch)
-        with monkeypatch.context() as patch:
-            patch.setattr("metasrv_backup.cluster.OPEN_MS_MAX", 0)
-            with pytest.raises(Unknown, match="do not serve yet"):
-                await one.restore("d")
+        await _gives_up(one, monkeypatch)
         await _do(w, "DROP TABLE d.t")
 
         async def drop_ends() -> None:
@@ -137,11 +142,8 @@ async def test_a_restore_that_goes_on_is_not_done_before_its_tables_serve(
     """The second attempt said that it was done, and the table could not be read."""
     async with _dropped(tmp_path) as (w, one):
         go = _hold_manifests(monkeypatch)
-        with monkeypatch.context() as patch:
-            patch.setattr("metasrv_backup.cluster.OPEN_MS_MAX", 0)
-            for _ in range(2):
-                with pytest.raises(Unknown, match="do not serve yet"):
-                    await one.restore("d")
+        for _ in range(2):
+            await _gives_up(one, monkeypatch)
         assert w.replica.machine.state.databases["d"].view("v"), "that table holds up nothing else"
         go.set()
         assert (await one.restore("d")).earlier == ["d/t"]

@@ -86,7 +86,7 @@ class Backups:
             self.world.trace.error(self.name, "".join(traceback.format_exception(task.exception()))[-2000:])
 
     async def _live(self, process: SimProcess) -> None:
-        routes = RouteClient([host.address for host in self.world.metasrvs], CLUSTER, None, process.clock)
+        routes = RouteClient(self.world.replica_addresses, CLUSTER, None, process.clock)
         await routes.start()
         await routes.ready(READY_MS)
         program = _Program(self, process, RunningCluster(routes, None, process.clock, "backup", _nothing))

@@ -41,13 +41,25 @@ class Checks:
         self._seen = {r for r in self._seen if r <= revision}
         self.agreement.begin_again()
 
-    def watch(self, name: str, machine: Any) -> None:
-        """Hold each apply of this replica against what the others applied."""
+    def watch(self, name: str, machine: Any, reads_again: bool = False) -> None:
+        """Hold each apply of this replica against what the others applied.
+
+        One that `reads_again` may go back to a snapshot, as a standalone does where a new one came while it read.
+        """
         assert isinstance(machine, Machine)
         apply = machine.apply
         self.agreement.watch(name, machine)
         highest = {"token": 0, "revision": 0}
         epochs: dict[int, int] = {}
+        restore = machine.restore
+
+        def goes_back(*given: Any) -> None:
+            restore(*given)
+            highest.update(token=machine.state.next_token, revision=machine.state.revision)
+            epochs.clear()
+
+        if reads_again:
+            machine.restore = goes_back  # type: ignore[method-assign,assignment]
 
         def checked(revision: int, command: bytes) -> Outcome:
             digest = hashlib.sha256(command).hexdigest()[:16]
@@ -184,10 +196,10 @@ class Checks:
             if not host.up or host.engine is None:
                 continue  # what a process holds goes with it
             held = {info.region_id: (info.state, info.epoch, info.lane) for info in host.engine.regions()}
-            given = {i: r for i, r in state.regions.items() if r.lane.node_id == host.name}
+            given = {i: r for i, r in state.regions.items() if r.lane.node_id == host.node_id}
             for region_id in sorted(held.keys() - given.keys()):
                 move = state.migrations.get(region_id)
-                if move is None or move.target.node_id != host.name:
+                if move is None or move.target.node_id != host.node_id:
                     found.append(f"{host.name} holds region {region_id:#x}, {held[region_id][0]}, and does not own it")
             for region_id, region in given.items():
                 wanted = (RegionState.SERVING.value, region.epoch, str(region.lane))

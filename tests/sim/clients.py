@@ -228,7 +228,7 @@ class Clients:
         assert self.table is not None
         loop = self._world.loop
         began_s = loop.time()
-        await asyncio.gather(*self._writers, self._reader, *self._lookers)
+        await asyncio.gather(*self._writers)
         for key in self.keys:
             number = max(self.history.attempted[key]) + 1
             while not await self._write(self.table, key, number, self._frontend()):
@@ -236,6 +236,7 @@ class Clients:
                 if loop.time() > until_s:
                     self._world.fail(f"{key} takes no writes {loop.time() - began_s:.0f} s after all faults ended")
                     return
+        await asyncio.gather(self._reader, *self._lookers)  # only now: a reader may sleep for seconds
         self.history.complete = await self.all_read(until_s, "all faults ended")
 
     async def all_read(self, until_s: float, since: str) -> bool:

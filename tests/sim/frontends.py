@@ -44,16 +44,20 @@ class FrontendHost(Host):
         process.on_crash.append(lambda: self.gone(process))
 
     async def run(self, process: SimProcess) -> str:
+        """See Host."""
+        await self.open_doors(self.world.replica_addresses)
+        await asyncio.Event().wait()
+        return "stopped"
+
+    async def open_doors(self, metasrv: list[str]) -> None:
         """What metasrv_frontend/service.py puts together, but for HTTP."""
         metrics = Metrics()
-        self.routes = RouteClient([h.address for h in self.world.metasrvs], CLUSTER, None, self.clock, self.name)
+        self.routes = RouteClient(metasrv, CLUSTER, None, self.clock, self.name)
         waits, nodes = RouteWaits(self.routes, self.clock), Datanodes(CLUSTER, None)
         self.writer = RegionWriter(self.routes, waits, nodes, self.clock, metrics)
         self.scanner = RegionReader(Owners(self.routes, waits, self.clock, metrics), waits, nodes, metrics)
         await self.routes.start()
         self.ready = True
-        await asyncio.Event().wait()
-        return "stopped"
 
     async def ask(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """A user's request, handled in this process. Raises FrontendGone, and what the work raises."""

@@ -3,9 +3,9 @@
 import json
 import random
 import traceback
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import grpc.aio
 import msgspec
@@ -100,6 +100,7 @@ class Host:
 
     def __init__(self, world: "World", name: str, number: int) -> None:
         self.world, self.name = world, name
+        self.node_id = name  # two standalones on one store have the same
         self.chance = random.Random(f"{world.seed}/{name}")
         self.faults = Faults()
         self.clock = SimClock(
@@ -300,20 +301,28 @@ class DatanodeHost(Host):
         path.mkdir(exist_ok=True)
         identity = path / "folder.json"
         if not identity.exists():
-            told = {"format": "datanode-folder", "version": 1, "cluster_id": self.cluster, "node_id": self.name}
+            told = {"format": "datanode-folder", "version": 1, "cluster_id": self.cluster, "node_id": self.node_id}
             identity.write_text(json.dumps({**told, "folder_id": f"{self.chance.getrandbits(128):032x}"}))
-        self._folder = DataFolder(path, self.cluster, self.name)
+        self._folder = DataFolder(path, self.cluster, self.node_id)
         process.on_crash.append(self._folder.close)
         process.on_crash.append(lambda: self.gone(process))
 
     async def run(self, process: SimProcess) -> str:
         """datanode_agent/main.py's serve(), over simulated surroundings."""
+        self.make_agent(tuple(self.world.replica_addresses))
+        status = await self.serve(process)
+        if status:
+            self.world.ended_badly(self, f"exit status {status}")
+        return f"exit status {status}"
+
+    def make_agent(self, metasrv: tuple[str, ...], is_standalone: bool = False) -> None:
+        """One that beats to these replicas."""
         world = self.world
         engine = cramped.engine_of(self.name, world.sizes.engine) if world.is_cramped else world.sizes.engine
         config = DatanodeConfig(
-            cluster_id=self.cluster, node_id=self.name, locality=world.locality(self.name),
+            cluster_id=self.cluster, node_id=self.node_id, locality=world.locality(self.name),
             data_dir=str(world.folder / self.name), listen=self.address, http_listen=f"{self.name}:4102",
-            metasrv=tuple(h.address for h in world.metasrvs), object_store=ObjectStoreConfig(directory="/unused"),
+            metasrv=metasrv, object_store=ObjectStoreConfig(directory="/unused"),
             lanes=world.lanes, engine=engine, capacity_regions=self.capacity_regions,
             stop_deadline_ms=world.sizes.stop_deadline_ms,
         )  # fmt: skip
@@ -326,17 +335,17 @@ class DatanodeHost(Host):
 
         around = Environment(self.clock, self._folder, beats, NoHttp, lambda: f"{self.chance.getrandbits(128):032x}")
         self._folder.open()
-        self.agent = Agent(config, surroundings=around)
+        self.agent = Agent(
+            config, fast=is_standalone, takeover=is_standalone, surroundings=around, is_standalone=is_standalone
+        )
+
+    async def serve(self, process: SimProcess) -> int:
+        """The life of that agent; its exit status."""
+        world = self.world
         store, workers = world.store_of(self, process), InlineWorkers()
         logs = WatchedLog(store, self.clock, workers, world.sizes.lanes, nonce=lambda: self.chance.randbytes(16))
         logs.owners = world.owners
         try:
-            status = await self.agent.serve(store, logs, workers)
+            return await self.agent.serve(store, logs, workers)
         finally:
             self._folder.close()
-        if status:
-            world.ended_badly(self, f"exit status {status}")
-        return f"exit status {status}"
-
-
-Work = Coroutine[Any, Any, Any]

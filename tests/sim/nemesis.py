@@ -87,7 +87,7 @@ class Nemesis:
         for replica in (*world.metasrvs, *world.stores):
             self.disks.heal(replica)
         for host in world.datanodes:
-            world.operators.undrain(host.name)
+            world.operators.undrain(host.node_id)
 
     def had_cause(self, node_id: str) -> bool:
         """Whether something that could silence a datanode happened to it lately."""
@@ -98,7 +98,7 @@ class Nemesis:
 
     def befell(self, who: str, for_s: float = 0.0) -> None:
         """Something that may silence a datanode, or all of them, goes on for so long."""
-        who = ALL if who.startswith("store-") else who  # any datanode may wait for it
+        who = ALL if who.startswith(("store-", "machine-")) else who  # any datanode may wait for it, or is in it
         self._causes.append((who, self.world.loop.time() + for_s + REMEMBERED_S))
 
     def _next(self) -> None:
@@ -137,7 +137,7 @@ class Nemesis:
     def fault(self, kind: str, target: str, for_s: float = 0.0, **fields: object) -> None:
         """Count it and tell the trace."""
         self.world.trace.fault(kind, target, for_s=round(for_s, 3), **fields)
-        if target.startswith(("dn-", "store-")) or target == ALL:
+        if target.startswith(("dn-", "store-", "machine-")) or target == ALL:
             self.befell(target, for_s)
 
     def for_s(self) -> float:

@@ -37,7 +37,7 @@ class Operators:
         clock = SimClock(loop=self._world.loop)
         process = self._process = SimProcess(self._world.loop, "operator-1", clock)
         process.call(use_transport, self._world.fabric.host(process))
-        calls = ReplicaCalls([h.address for h in self._world.metasrvs], CLUSTER, None, clock)
+        calls = ReplicaCalls(self._world.replica_addresses, CLUSTER, None, clock)
         self.admin = AdminClient(calls, "operator")
 
     def _ask(self, what: str, asked: Awaitable[object]) -> None:

@@ -55,13 +55,15 @@ def fixed_hashes() -> None:
 
 def one(seed: int, trace: Path | None = None) -> Report:
     """Run one history; its trace goes to a file."""
+    from tests.sim.standalones import Standalones, is_of_standalones
     from tests.sim.stores_alone import StoresAlone
     from tests.sim.world import World
 
+    kind = Standalones if is_of_standalones(seed) else StoresAlone if seed % 10 == 2 else World
     began_s = time.process_time()
     gc.disable()
     try:
-        report = _told((StoresAlone if seed % 10 == 2 else World)(seed).run(), trace)
+        report = _told(kind(seed).run(), trace)
     except Exception as error:
         error.add_note(f"replay: python -m tests.sim.run --seed {seed}")
         raise

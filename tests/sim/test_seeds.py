@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from tests.effort import SEEDS
+from tests.sim import standalones
 from tests.sim.cramped import FIRST_SEED, LAST_DIGIT
 from tests.sim.run import Report
 
@@ -51,6 +52,15 @@ def test_nothing_acknowledged_is_lost_where_regions_are_put_off() -> None:
     reports = _run(FIRST_SEED + LAST_DIGIT, 10, step=10)
     assert {f"python -m tests.sim.run --seed {r.seed}": r.failures[:4] for r in reports if r.failures} == {}
     assert any("replay_put_off" in r.marks for r in reports), "no region was put off in any of them"
+
+
+@pytest.mark.slow
+def test_nothing_acknowledged_is_lost_where_a_standalone_is_replaced() -> None:
+    """P1, P2: a standalone is started on a second machine while the first is dead, asleep or at work."""
+    reports = _run(FIRST_SEED + standalones.LAST_DIGIT, 10, step=10)
+    assert {f"python -m tests.sim.run --seed {r.seed}": r.failures[:4] for r in reports if r.failures} == {}
+    assert {r.layout for r in reports} == {"standalone"}
+    assert any("zombie" in r.faults and "standalone_replaced" in r.marks for r in reports), "no zombie was replaced"
 
 
 @pytest.mark.long

@@ -70,7 +70,7 @@ class World:
         elif nodes > 4:
             self.regions = 2 * nodes
         self.datanodes = [DatanodeHost(self, f"dn-{n}", n) for n in range(1, nodes + 1)]
-        numbers = () if self.layout == "shared" else (1, 2, 3)
+        numbers = (1, 2, 3) if self.layout in LAYOUTS.values() else ()
         self.stores = [StoreHost(self, f"store-{n}", n) for n in numbers]
         self.stored = Stored(self)
         self.rot = Rot(self)
@@ -108,6 +108,11 @@ class World:
     def machines(self) -> list[Host]:
         """All that run a program under test, the frontends too."""
         return [*self.hosts, *self.frontends, *self.stores]
+
+    @property
+    def replica_addresses(self) -> list[str]:
+        """Where operators and backups find metasrv."""
+        return [host.address for host in self.metasrvs]
 
     def locality(self, name: str) -> str:
         """Two sites with datanodes and a frontend each; the third runs a metasrv only."""
@@ -189,6 +194,10 @@ class World:
         for host in late:
             host.start()
         await self._what_happens()
+        await self._ends_well()
+
+    async def _ends_well(self) -> None:
+        """Everything heals, and every promise is looked at."""
         self.nemesis.rest()
         self.clients.history.calm(self.clients.keys, self.healed)
         self.clients.calm.set()

@@ -91,7 +91,6 @@ class Service:
         )  # fmt: skip
         complete = self._neighbours.complete
         self._witness = Witness(self._machine, self._bodies, self._workers, sites, complete, self._group_id)
-        self._sweeper = Sweeper(self._machine, self._bodies, self._workers, agreement, self._raft)
         self._spot_check = SpotCheck(self._machine, self._bodies, large, self._workers)
         self._verifier = Verifier(self._machine, self._copies)
         self._own_name = OwnName(config, self._process, operators.values())
@@ -104,6 +103,7 @@ class Service:
             self._machine, agreement, self._copies, self._neighbours, config.peers, config.cluster_id, config.generation
         )
         self._set_back = objects.set_back
+        self._sweeper = Sweeper(self._machine, self._bodies, self._workers, agreement, self._raft, self._set_back)
         pb_grpc.add_ObjectsServicer_to_server(objects, self._server)
         pb_grpc.add_SitesServicer_to_server(Sites(agreement, self._copies), self._server)
         pb_grpc.add_OperatorsServicer_to_server(Operators(self.status, self._raft, operators), self._server)

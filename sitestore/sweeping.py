@@ -11,6 +11,7 @@ from sitestore.agreement import Agreement
 from sitestore.bodies import Bodies
 from sitestore.core.commands import RaiseFloor
 from sitestore.machine import Machine
+from sitestore.set_back import SetBack
 
 log = structlog.get_logger()
 SWEEP_S = 600.0  # a put that takes longer than this may be refused: 256 MiB may take as long as that
@@ -20,10 +21,11 @@ class Sweeper:
     """Of one site."""
 
     def __init__(
-        self, machine: Machine, bodies: Bodies, workers: Workers, agreement: Agreement, consensus: Consensus
-    ) -> None:
+        self, machine: Machine, bodies: Bodies, workers: Workers, agreement: Agreement, consensus: Consensus,
+        set_back: SetBack,
+    ) -> None:  # fmt: skip
         self._machine, self._bodies, self._workers = machine, bodies, workers
-        self._agreement, self._consensus = agreement, consensus
+        self._agreement, self._consensus, self._set_back = agreement, consensus, set_back
         self._last_round = 0
 
     async def run(self) -> None:
@@ -34,6 +36,8 @@ class Sweeper:
 
     async def sweep_once(self) -> None:
         """One round. First it is agreed that what was begun before the last round will never get a name."""
+        if self._set_back.refuses_all:
+            return  # each round is a change, so older copies would reach the revision of the right ones in the end
         if self._consensus.leadership().is_leader:
             if self._last_round:
                 try:

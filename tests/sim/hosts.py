@@ -283,6 +283,7 @@ class DatanodeHost(Host):
     beats: WatchedBeats | None = None  # of the program that runs
     engine: Engine | None = None  # of the same
     capacity_regions = 10_000
+    compares_store = False  # with that of metasrv, at its start. A real one does; here only where a story is about that
 
     @property
     def address(self) -> str:
@@ -345,6 +346,7 @@ class DatanodeHost(Host):
         store, workers = world.store_of(self, process), InlineWorkers()
         logs = WatchedLog(store, self.clock, workers, world.sizes.lanes, nonce=lambda: self.chance.randbytes(16))
         logs.owners = world.owners
+        self.agent._is_store_new = self.compares_store
         try:
             return await self.agent.serve(store, logs, workers)
         finally:

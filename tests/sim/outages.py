@@ -79,6 +79,8 @@ class Outages:
             return False
         if host.holds is not None or host.away or host.name in self._world.fabric.slow_s:
             return False
+        if self._world.stored.are_set_back:
+            return False
         if isinstance(host, ReplicaHost):
             disk = getattr(host, "disk", None)
             return disk is not None and not (disk.full or disk.fail_syncs or disk.hang_s or disk.hangs)

@@ -215,6 +215,7 @@ class Stored:
     def __init__(self, world: "World") -> None:
         self._world = world
         self._did: dict[int, tuple[bytes, Outcome]] = {}
+        self.are_set_back = False  # all of them, by a story: what they apply meanwhile is thrown away
         self._burnt = Counter[str]()  # by file, how many of its copies were lost with their disks
 
     def loses_its_disk(self, store: StoreHost) -> None:
@@ -229,6 +230,8 @@ class Stored:
 
         def checked(revision: int, command: bytes) -> Outcome:
             did = (command, apply(revision, command))
+            if self.are_set_back:
+                return did[1]
             if revision not in self._did:
                 self._did[revision] = did
                 if did[1] is Outcome.DONE:

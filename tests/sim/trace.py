@@ -29,6 +29,7 @@ class Trace:
         self.marks: Counter[str] = Counter()
         self.faults: Counter[str] = Counter()
         self.on_line: dict[str, Callable[[], None]] = {}  # what to do when such a line is logged next
+        self.allowed_errors = set(ALLOWED_ERRORS)
         self.open = True
         self.folder = "~"  # of the run's files: its name is not part of the history
 
@@ -92,7 +93,7 @@ class Trace:
             self.on_line.pop(what)()
         if what in RARE:
             self.marks[what] += 1
-        if method in _LEVELS and what not in ALLOWED_ERRORS:
+        if method in _LEVELS and what not in self.allowed_errors:
             told = _told(error)
             if not (what == "raft_turn_failed" and told.rstrip().endswith("[Errno 5] Input/output error")):
                 self.error(who, f"{what} {event} {told}")

@@ -19,6 +19,7 @@ from sitestore.core.body import BLOCK_BYTES, SEGMENT_BYTES, Body, checksum, file
 from sitestore.core.commands import Create
 from sitestore.core.names import Names
 from sitestore.machine import GIVEN_UP_MAX, Machine
+from sitestore.set_back import SetBack
 from sitestore.sweeping import Sweeper
 from sitestore.witness import Witness
 from tests.sim.solo import SoloConsensus
@@ -59,9 +60,10 @@ def test_a_witness_that_has_started_goes_through_its_names_in_steps(parts: Parts
 
 async def test_a_sweep_that_cannot_list_the_files_does_not_end_the_store(parts: Parts, tmp_path: Path) -> None:
     consensus = SoloConsensus(parts[0], "store-1")
+    agreement = Agreement(consensus, parts[0], {}, "")
     shutil.rmtree(tmp_path / "large")
     with capture_logs() as logs:
-        await Sweeper(*parts, Agreement(consensus, parts[0], {}, ""), consensus).sweep_once()
+        await Sweeper(*parts, agreement, consensus, SetBack(parts[0], agreement)).sweep_once()
     assert [line["event"] for line in logs] == ["space_not_given_back"]
 
 

@@ -90,6 +90,24 @@ async def test_p1_older_copies_refuse_everybody_while_a_datanode_has_seen_more(t
         assert len(await store.list("lane/")) == 21
 
 
+async def test_p1_older_copies_do_not_catch_up_by_their_own_sweeps(tmp_path: Path) -> None:
+    """P1: each sweep is a change. After enough of them the copies passed for the right folders."""
+    stores = Stores(tmp_path / "right")
+    configs = list(stores.configs.values())
+    store = SitesStore([one.listen for one in configs], None, cluster_id=configs[0].cluster_id)
+    await stores.start()
+    try:
+        await _set_back(stores, store, tmp_path / "older")
+        while any(service.waits_for() != REFUSAL for service in stores.running.values()):
+            assert await _outcome(lambda: store.list("")) == REFUSAL
+        for _ in range(40):
+            for service in stores.running.values():
+                await service._sweeper.sweep_once()
+        assert await _outcome(lambda: store.create("lane/20", b"rows")) == REFUSAL
+    finally:
+        await asyncio.gather(store.close(), stores.stop())
+
+
 async def test_older_copies_go_on_once_the_datanode_that_saw_more_has_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

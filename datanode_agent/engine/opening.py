@@ -139,7 +139,8 @@ class Opener:
         for _ in range(CLAIM_ATTEMPTS_MAX):
             if not known:
                 current, known = await self._manifests.newest_in_turn(region.region_id, at_least, self._reads), True
-            if manifests_said(current, order):
+            # Before its first flush, metasrv cannot tell a region whose manifest is gone from one that never had any.
+            if manifests_said(current, order) or (current is None and (order.over or order.ends)):
                 current = await self._what_is_left(order)
             at_least = current.version if current else 0
             if current is not None and current.epoch == order.epoch and current.nonce == nonce:

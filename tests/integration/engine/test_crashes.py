@@ -9,6 +9,7 @@ import pytest
 from datanode_agent.engine.cleaning import clean
 from groundwork.core.ids import Lane
 from groundwork.core.reports import RegionFailed
+from groundwork.objects import generations
 from tests.effort import LONG
 from tests.integration.engine.cluster import QUIET, Node, R, Row, simulate
 from tests.sim.objects import Bucket
@@ -102,6 +103,7 @@ def test_p1_a_crash_at_every_step_of_an_owner() -> None:
 
     async def run(bucket: Bucket, step: int) -> bool:
         crash, told = Crash(step), Told()
+        bucket.put(generations.key_of(1), b"")  # as the store of each cluster has it
         a = Node(bucket, "a", 1, BUSY, gate=crash)
         ended = await _until_dead(_live(a, told), crash)
         b = await Node(bucket, "b", 2, BUSY).start()

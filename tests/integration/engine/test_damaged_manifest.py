@@ -5,6 +5,7 @@ import pytest
 from groundwork.core.manifest import manifest_key
 from groundwork.core.orders import OrderKind
 from groundwork.core.reports import RegionFailed
+from groundwork.objects import generations
 from groundwork.protos.datanode.v1 import datanode_pb2 as pb
 from tests.integration.engine.cluster import Node, R, order
 from tests.sim.objects import Bucket
@@ -46,8 +47,8 @@ async def test_p1_a_store_that_lists_nothing_makes_no_region_begin_anew(
     await a.kill()
     del bucket.objects[manifest_key(R, 1)]  # as the clean-up does
 
-    async def nothing(*_: str) -> list[str]:
-        return []
+    async def nothing(prefix: str, *_: str) -> list[str]:
+        return [generations.key_of(1)] if prefix == generations.PREFIX else []  # else it stops before its claim
 
     b = await Node(bucket, "b", 2).start()
     with monkeypatch.context() as for_a_while:

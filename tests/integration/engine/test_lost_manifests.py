@@ -6,6 +6,8 @@ from groundwork.core.manifest import manifest_folder
 from groundwork.objects import generations
 from metasrv.core import commands as c
 from metasrv.core.procedures import undecided
+from tests.integration.engine.cluster import V1
+from tests.integration.engine.test_accept_loss import World
 from tests.integration.engine.test_lost_files import R
 from tests.integration.engine.test_lost_log import accept, taken_over, written
 from tests.sim.objects import Bucket
@@ -66,6 +68,24 @@ async def test_p1_manifests_that_are_put_back_are_not_given_up(bucket: Bucket) -
     for key, body in manifests.items():
         bucket.put(key, body)
     assert await accept(world, b, "has no manifest of it") == ALL
+    await b.kill()
+
+
+async def test_p1_a_region_that_never_flushed_does_not_begin_anew_in_an_empty_store(bucket: Bucket) -> None:
+    """P1: it would answer without its rows, and metasrv would let go of the lane that has them."""
+    world = World(bucket)
+    a = await world.start("a")
+    world.propose(c.CreateTable(name="cpu", columns=V1.columns, lanes=(a.lane,), placement=(0,)))
+    await a.until(lambda: a.state(R) == "serving")
+    await a.put(a.info(R).epoch, [("h1", 1, 1.0)], R)
+    await world.nodes.pop("a").kill()
+    bucket.objects.clear()
+    b = await world.start("b")
+    world.propose(c.Failover(ended=(c.Ended("a", a.token, "operator"),), moves=(c.Move(a.lane, b.lane),)))
+    await b.until(lambda: b.state(R) in ("failed", "serving"))
+    state = world.machine.state
+    assert b.state(R) == "failed" and state.failures[R].kind == "store_unavailable"
+    assert a.lane in {stay.lane for stay in state.regions[R].stays} and not await b.store.list("regions/")
     await b.kill()
 
 

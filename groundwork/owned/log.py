@@ -51,6 +51,7 @@ MOVER = "who moved it into another store"  # as the old log names him
 RECORDS_MAX = 500  # since the last snapshot; then there is a new one
 READ_AT_ONCE = 32
 SLICE_WAIT_MS = 10.0
+PUT_BACK = "put back what was deleted or has expired, or restore a backup into another store"
 SET_BACK = "this machine was set back to a snapshot with its memory: start it again, and it reads what it forgot"
 
 
@@ -79,6 +80,9 @@ async def cluster_of(store: ObjectStore, new: str) -> str:
             ) from None
         if not new:
             return new
+        # The first one is asked for again, since another standalone may have begun just now.
+        if await listed_in(store, LOG) and (await store.get_many([FIRST]))[0] is None:
+            raise BadInput("object_store", f"it lacks {FIRST}, and has later records: {PUT_BACK}") from None
         try:
             await store.create(FIRST, encode(Record(Kind.BEGIN, new)))
         except AlreadyExists:

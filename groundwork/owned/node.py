@@ -116,9 +116,10 @@ class StoreConsensus:
         """Wait until the store has the log again. Another process may own the real store, or nobody may have it.
 
         The process does not end: started again, it would begin a new database in the empty mount point.
+        It also looks before each record: put into an older copy, that one would pass for the log at the next look.
         """
         loop = asyncio.get_running_loop()
-        if loop.time() < self._look_s:
+        if loop.time() < self._look_s and not self._turns.has_commands:
             return
         while not await self._log.is_intact():
             await self._log.look()  # whoever has replaced this one deletes its records, too

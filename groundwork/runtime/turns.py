@@ -55,6 +55,11 @@ class Turns:
         self._wanted = asyncio.Event()
         self._began: tuple[asyncio.AbstractEventLoop, float] | None = None  # the turn that is under way
 
+    @property
+    def has_commands(self) -> bool:
+        """Whether the next turn writes a record."""
+        return bool(self._proposed)
+
     def waited_s(self) -> float:
         """For how long the turn that is under way has waited for the log. Any thread may ask."""
         began = self._began

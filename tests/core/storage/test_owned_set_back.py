@@ -53,3 +53,25 @@ def test_p1_it_ends_and_may_be_started_again(before: int, forgotten: int) -> Non
         assert "set back" in why and status == 1
 
     run_sim(main())
+
+
+def test_p1_it_puts_no_record_into_an_older_copy_of_its_store() -> None:
+    """That record passed for its log, so it went on there. Back in the right store, it left a gap in the log."""
+
+    async def main() -> None:
+        bucket = World().bucket
+        consensus = StoreConsensus(OwnedLog(SimObjectStore(bucket), SimClock(), Commands(), CLUSTER, "A"), "metasrv-1")
+        await consensus.start()
+        older = dict(bucket.objects)
+        await consensus.propose(b"before")
+        whole = dict(bucket.objects)
+        bucket.objects.clear()
+        bucket.objects.update(older)
+        proposed = asyncio.create_task(consensus.propose(b"meanwhile"))
+        await asyncio.sleep(INTACT_S / 2)
+        assert not proposed.done() and bucket.objects == older
+        bucket.objects.update(whole)
+        await proposed
+        await consensus.stop()
+
+    run_sim(main())

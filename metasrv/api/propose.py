@@ -9,7 +9,7 @@ import msgspec
 import structlog
 
 from groundwork.core.consensus import Applied, Consensus
-from groundwork.core.errors import BadInput, Refused, Unknown
+from groundwork.core.errors import BadInput, NotLeader, Refused, Unknown
 from groundwork.core.ports import Clock
 from groundwork.runtime.outcomes import outcome_seen
 from metasrv.api.metrics import Metrics
@@ -114,6 +114,25 @@ class Proposer:
             except Unknown as error:
                 raise Unknown(f"it would be refused ({refused}), but that could not be logged: {error}") from error
         return await answer()  # as a repeat of what was carried out
+
+    async def answer_as_leader(self, request_id: str, answer: Callable[[], Awaitable[R]]) -> R:
+        """What `answer` returns or raises. Where that request is not in the log, it is made sure who leads first.
+
+        A leader that was replaced would say "it exists" of a table that its successor has dropped. Raises NotLeader.
+        """
+        term = self.consensus.leadership().term
+
+        async def check() -> None:
+            if request_id not in self._machine.state.answers and await self.consensus.confirm() != term:
+                raise NotLeader(None)
+
+        try:
+            found = await answer()
+        except (Refused, BadInput):
+            await check()
+            raise
+        await check()
+        return found
 
     async def decline(self, request_id: str) -> bool:
         """Make sure that a request is never carried out. False where another attempt of it was, meanwhile.

@@ -109,7 +109,7 @@ class Catalog(CatalogServicer):
                 if not leadership.is_leader:  # it led when the change came, and its state may be old by now
                     raise NotLeader(leadership.leader_id)
                 with self._proposer.followed(proposals):
-                    return await change(request)
+                    return await self._proposer.answer_as_leader(request.request_id, lambda: change(request))
 
         return await self._forwarder.run(request, context, here, there)
 

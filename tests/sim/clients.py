@@ -68,13 +68,14 @@ class Clients:
     def start(self) -> None:
         """Begin."""
         self._running = asyncio.create_task(self._run())
-        self._running.add_done_callback(self._failed)
+        self._running.add_done_callback(self.failed)
 
     def prepared(self) -> bool:
         """Whether every key was written once."""
         return self.table is not None and all(self.history.acked.get(k) for k in self.keys)
 
-    def _failed(self, task: "asyncio.Task[None]") -> None:
+    def failed(self, task: "asyncio.Task[None]") -> None:
+        """A user has ended. With an exception, that is a finding."""
         if not task.cancelled() and task.exception() is not None:
             error = task.exception()
             self._world.trace.error("client", "".join(traceback.format_exception(error))[-2000:])
@@ -92,7 +93,7 @@ class Clients:
         self._writers = [asyncio.create_task(self._write_forever(key)) for key in self.keys]
         self._reader = asyncio.create_task(self._read_forever())
         for task in (*self._writers, self._reader):
-            task.add_done_callback(self._failed)
+            task.add_done_callback(self.failed)
 
     async def _create(self, frontend: FrontendHost) -> Table:
         return await frontend.routes.create_table(
@@ -167,7 +168,7 @@ class Clients:
         """For so long, many reads through each frontend: somebody may go on serving what is another's by now."""
         for frontend in self._world.frontends:
             task = self._world.loop.create_task(self._look(frontend, self._world.loop.time() + for_s))
-            task.add_done_callback(self._failed)
+            task.add_done_callback(self.failed)
             self._lookers.append(task)
 
     async def _look(self, frontend: FrontendHost, until_s: float) -> None:

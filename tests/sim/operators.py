@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from groundwork.client.replica_calls import ReplicaCalls
 from groundwork.core.errors import MetasrvError
+from groundwork.core.table import Table
 from groundwork.runtime.rpc import use_transport
 from tests.sim.admin import AdminClient
 from tests.sim.clock import SimClock
@@ -75,9 +76,9 @@ class Operators:
         """Hand leadership over."""
         self._ask("transfer", self.admin.transfer_leader(to, deadline_ms=DEADLINE_MS))
 
-    def migrate(self) -> None:
+    def migrate(self, table: Table | None = None) -> None:
         """Move a region or two, to a node or to where the planner wants them."""
-        table = self._world.clients.table
+        table = table or self._world.clients.table
         if table is None:
             return
         regions = self._chance.sample(table.region_ids, min(len(table.region_ids), self._chance.choice((1, 2))))

@@ -55,11 +55,13 @@ def fixed_hashes() -> None:
 
 def one(seed: int, trace: Path | None = None) -> Report:
     """Run one history; its trace goes to a file."""
+    from tests.sim.changing import ChangingTables, is_of_changes
     from tests.sim.standalones import Standalones, is_of_standalones
     from tests.sim.stores_alone import StoresAlone
     from tests.sim.world import World
 
-    kind = Standalones if is_of_standalones(seed) else StoresAlone if seed % 10 == 2 else World
+    kinds = {Standalones: is_of_standalones(seed), ChangingTables: is_of_changes(seed), StoresAlone: seed % 10 == 2}
+    kind = next((one for one, is_it in kinds.items() if is_it), World)
     began_s = time.process_time()
     gc.disable()
     try:

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.effort import SEEDS
-from tests.sim import standalones
+from tests.sim import changing, standalones
 from tests.sim.cramped import FIRST_SEED, LAST_DIGIT
 from tests.sim.run import Report
 
@@ -61,6 +61,15 @@ def test_nothing_acknowledged_is_lost_where_a_standalone_is_replaced() -> None:
     assert {f"python -m tests.sim.run --seed {r.seed}": r.failures[:4] for r in reports if r.failures} == {}
     assert {r.layout for r in reports} == {"standalone"}
     assert any("zombie" in r.faults and "standalone_replaced" in r.marks for r in reports), "no zombie was replaced"
+
+
+@pytest.mark.slow
+def test_tables_that_are_altered_and_dropped_show_what_was_written() -> None:
+    """P1: no row or value is lost, comes back after its deletion, or shows in a later column or table of its name."""
+    reports = _run(FIRST_SEED + changing.LAST_DIGIT, 10, step=10)
+    assert {f"python -m tests.sim.run --seed {r.seed}": r.failures[:4] for r in reports if r.failures} == {}
+    for mark in ("table_altered", "table_dropped", "changed_table_compared"):
+        assert sum(r.marks.get(mark, 0) for r in reports) >= 10, mark
 
 
 @pytest.mark.long

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import grpc.aio
 
-from groundwork.client.replica_calls import KNOWS_NO_LEADER, ReplicaCalls
+from groundwork.client.replica_calls import KNOWS_NO_LEADER, OTHERS_MS, ReplicaCalls
 from groundwork.core.errors import MetasrvError, Unknown
 from groundwork.core.routes import REGIONS_ASKED_MAX
 from groundwork.protos.metasrv.v1 import (
@@ -107,6 +107,10 @@ class Metasrv:
         )
         self.sender.revision = max(self.sender.revision, done.revision)
         return done
+
+    def keep_up(self) -> None:
+        """From now on no replica answers that lacks what the leader has now. One that is cut off would, for ever."""
+        self.sender.revision = max(self.sender.revision, self._run(self._calls.newest_revision(OTHERS_MS)))
 
     def explain(self, node_id: str = "", region_id: int = 0) -> admin_pb2.ExplainReply:
         """Why one of them is where and how it is."""

@@ -116,6 +116,7 @@ def follow(client: Metasrv, name: str, body: Mapping[str, Any], done: admin_pb2.
         return
 
     def what_is_left() -> str:
+        client.keep_up()
         own = LEFT[name](client, done) if begun else ""
         return own or (_to_arrive(client, on_their_way, body["to"]) if on_their_way else "")
 

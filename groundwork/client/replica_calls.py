@@ -222,8 +222,12 @@ class ReplicaCalls:
         return next(filter(None, others), first)
 
     async def tables(self, deadline_ms: float) -> catalog_pb2.ListTablesReply:
-        """All tables and databases as of one revision. The deadline is that of each part. Raises as call() does."""
+        """All tables and databases as of one revision. The deadline is that of each part. Raises as call() does.
+
+        Where a leader is in reach, they have every change that was acknowledged before the call.
+        """
         request = catalog_pb2.ListTablesRequest(sender=self.sender, in_parts=True)
+        request.sender.revision = max(self.sender.revision, await self.newest_revision(min(deadline_ms, OTHERS_MS)))
         known: dict[int, types_pb2.Table] = {}
         for _ in range(PARTS_MAX):
             part = await self.call(lambda c: catalog_pb2_grpc.CatalogStub(c).ListTables, request, deadline_ms)
@@ -235,6 +239,18 @@ class ReplicaCalls:
             for table in part.tables:
                 known[table.table_id], request.known[table.table_id] = table, table.schema_version
         raise Unknown(f"the list of tables has not ended after {PARTS_MAX:,} parts: they change faster than they come")
+
+    async def newest_revision(self, within_ms: float) -> int:
+        """That of the leader; 0 where none says it. Each replica is asked once: an outage is not waited out."""
+        request = catalog_pb2.ListTablesRequest(sender=self.sender, in_parts=True, only_newest_revision=True)
+        until, preferred = self.clock.now_ms() + within_ms, self._preferred
+        try:
+            reply = await self._ask_all(lambda c: catalog_pb2_grpc.CatalogStub(c).ListTables, request, until, True)
+        except _NoneAnswered:
+            raise_if_cancelled()
+            self._preferred = preferred  # a backup asks one after the other then
+            return 0
+        return reply.revision
 
     async def events(
         self, from_revision: int = 0, *, follow: bool = False, acts: bool = False, generation: int = 0,

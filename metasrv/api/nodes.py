@@ -165,6 +165,8 @@ class Nodes(NodesServicer):
     async def _release(self, request: nodes_pb2.ReleaseRequest) -> nodes_pb2.ReleaseReply:
         sender = request.sender
         node = self._machine.state.nodes.get(sender.node_id)
+        if node is None or node.incarnation < sender.incarnation:  # it may have registered with a later leader
+            await self._proposer.consensus.confirm()
         if node is None:
             raise Refused("not_found", f"no datanode {sender.node_id!r} is registered")
         if node.incarnation == sender.incarnation:

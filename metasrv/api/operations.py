@@ -157,7 +157,9 @@ class Admin(AdminServicer):
         unrecorded = dict[Refused, str]()  # with its plan, if any. What the log itself refuses is in the audit already
         carry_out = partial(self._carry_out, request, asked, unrecorded)
         try:
-            if request.dry_run or not asked.is_act or _by_program(request, asked):
+            if request.dry_run:  # `metactl` ends where its plan is refused, and `--wait` where nothing is left to do
+                return await self._proposer.answer_as_leader("", carry_out)
+            if not asked.is_act or _by_program(request, asked):
                 return await carry_out()
             done = await self._proposer.answer_once(request.request_id, carry_out)
             if done.committed or await self._proposer.decline(request.request_id):

@@ -49,7 +49,14 @@ class Routes(RoutesServicer):
 
     async def of_leader(self, request: routes_pb2.RoutesRequest, context: Any) -> routes_pb2.RoutesReply:
         """As the leader has them."""
-        return await self._forwarder.run(request, context, self._get, lambda c: RoutesStub(c).Get)
+        return await self._forwarder.run(request, context, self._get_as_leader, lambda c: RoutesStub(c).Get)
+
+    async def _get_as_leader(self, request: routes_pb2.RoutesRequest) -> routes_pb2.RoutesReply:
+        """A leader that was replaced lacks what its successor has made. Raises NotLeader."""
+        state = self._machine.state
+        if not request.table or state.table_named(request.table, request.database or DATABASE) is None:
+            await self._consensus.confirm()
+        return await self._get(request)
 
     async def _get(self, request: routes_pb2.RoutesRequest) -> routes_pb2.RoutesReply:
         state = self._machine.state

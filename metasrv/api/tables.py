@@ -95,6 +95,8 @@ class Catalog(CatalogServicer):
 
     async def ListTables(self, request: catalog_pb2.ListTablesRequest, context: Any) -> catalog_pb2.ListTablesReply:
         """All tables, or a part of those that the caller lacks."""
+        if request.only_newest_revision:
+            return await self._forwarder.run(request, context, self._newest, lambda c: CatalogStub(c).ListTables)
         async with self._one_list:  # side by side, each would take as long as all, and so would each turn of the loop
             return await self._list(request)
 
@@ -112,6 +114,10 @@ class Catalog(CatalogServicer):
                     return await self._proposer.answer_as_leader(request.request_id, lambda: change(request))
 
         return await self._forwarder.run(request, context, here, there)
+
+    async def _newest(self, _: catalog_pb2.ListTablesRequest) -> catalog_pb2.ListTablesReply:
+        await self._proposer.consensus.confirm()
+        return catalog_pb2.ListTablesReply(revision=self._machine.state.revision)
 
     async def _list(self, request: catalog_pb2.ListTablesRequest) -> catalog_pb2.ListTablesReply:
         self._require_state()

@@ -543,8 +543,11 @@ class ListTablesRequest(_message.Message):
     SENDER_FIELD_NUMBER: _builtins.int
     IN_PARTS_FIELD_NUMBER: _builtins.int
     KNOWN_FIELD_NUMBER: _builtins.int
+    ONLY_NEWEST_REVISION_FIELD_NUMBER: _builtins.int
     in_parts: _builtins.bool
     """without it, and from a replica of release 0.4.0, all come in one reply"""
+    only_newest_revision: _builtins.bool
+    """that of a leader which has made sure that it leads. Release 0.5 lists all the same"""
     @_builtins.property
     def sender(self) -> _types_pb2.Sender: ...
     @_builtins.property
@@ -557,10 +560,11 @@ class ListTablesRequest(_message.Message):
         sender: _types_pb2.Sender | None = ...,
         in_parts: _builtins.bool = ...,
         known: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+        only_newest_revision: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sender", b"sender"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["in_parts", b"in_parts", "known", b"known", "sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["in_parts", b"in_parts", "known", b"known", "only_newest_revision", b"only_newest_revision", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

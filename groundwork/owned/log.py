@@ -38,7 +38,7 @@ from groundwork.objects.keys import METADATA
 from groundwork.objects.manifests import Readable
 from groundwork.owned.format import Kind, Record, Snapshot, decode, encode
 from groundwork.owned.sweeping import delete_commands, try_to_delete
-from groundwork.owned.waiting import COME, COME_MS, come, patiently, read_own
+from groundwork.owned.waiting import COME, come, patiently, read_own, until_all_have_come
 from groundwork.runtime.retry import get_each
 from groundwork.runtime.turns import Replaced
 
@@ -136,15 +136,8 @@ class OwnedLog:
         """
         await self._check_ours()
         await come(self._store, self._clock, replica_id, replicas)
-        told, missing = set[str](), set(replicas)
-        while missing:
-            there = await self._patiently(lambda: self._store.list(COME))
-            missing = set(replicas) - {key.removeprefix(COME) for key in there}
-            if missing != told:
-                log.info("standalone_goes_on_until_all_replicas_have_come", missing=sorted(missing))
-                told = missing
-            await self._clock.sleep(COME_MS if missing else 0)
-        await self.finish()
+        await until_all_have_come(self._store, self._clock, replicas)
+        await self._take(Kind.END, replicas)
 
     async def finish(self) -> None:
         """Bring the machine to where the log ends, and let nobody write there again."""
@@ -202,15 +195,17 @@ class OwnedLog:
             await self._patiently(lambda: self._store.create(_snapshot_key(self._next), body))
         log.info("state_is_in_the_store", means="a standalone may start there", revision=revision)
 
-    async def _take(self, kind: Kind) -> None:
+    async def _take(self, kind: Kind, replicas: Collection[str] = ()) -> None:
         await self._check_ours()
-        while not await self._try_to_take(kind):
+        while not await self._try_to_take(kind, replicas):
             log.info("metadata_read_again", reason="a newer snapshot has come while it was read")
 
-    async def _try_to_take(self, kind: Kind) -> bool:
+    async def _try_to_take(self, kind: Kind, replicas: Collection[str]) -> bool:
         """False where the owner before took a snapshot meanwhile, and may have deleted what is missing here."""
         if not await self._restore():
             return False
+        # The others may have been a cluster meanwhile. go_on() deletes who has come before it puts its snapshot.
+        await until_all_have_come(self._store, self._clock, replicas)
         mark = encode(Record(kind, self._cluster_id, self._process, self._owner))
         while not await self._read():
             if self.ended_by == MOVER != self._owner:
@@ -323,6 +318,8 @@ class OwnedLog:
         except Damaged:
             self._damaged = at  # only the memory has what it said, so this process must go on: a snapshot is due
             return True
+        if not is_there and self.term != at <= self._snapshot:  # it has deleted that one itself meanwhile
+            return await self.is_intact()
         # A snapshot that it has forgotten would have freed the names of its next records, and left its mark.
         if (not is_there or at == self.term) and (newest := await self._newest()) >= self._next:
             await self.look()  # it may be that of a later owner

@@ -38,6 +38,18 @@ async def still_to_come(store: ObjectStore, clock: Clock) -> set[str] | None:
     return {*(bodies[0] or b"").decode().split()} - {key.removeprefix(COME) for key in there} if bodies else None
 
 
+async def until_all_have_come(store: ObjectStore, clock: Clock, replicas: Collection[str]) -> None:
+    """Return when the store says that each of these replicas waits."""
+    told, missing = set[str](), set(replicas)
+    while missing:
+        there = await patiently(clock, lambda: store.list(COME))
+        missing = set(replicas) - {key.removeprefix(COME) for key in there}
+        if missing != told:
+            log.info("standalone_goes_on_until_all_replicas_have_come", missing=sorted(missing))
+            told = missing
+        await clock.sleep(COME_MS if missing else 0)
+
+
 async def come(store: ObjectStore, clock: Clock, replica_id: str, replicas: Collection[str]) -> None:
     """Say that this replica waits."""
     with contextlib.suppress(AlreadyExists):

@@ -14,6 +14,7 @@ from metasrv.core.commands import (
     AcceptLossRequest,
     CancelRequest,
     DrainRequest,
+    ExportRequest,
     ForgetRequest,
     MigrateRequest,
     PauseRequest,
@@ -130,6 +131,10 @@ class AdminClient:
     ) -> admin_pb2.PlanReply:
         """Give every datanode its share of the regions now."""
         return await self._change(RebalanceRequest(), dry_run, request_id, deadline_ms)
+
+    async def export(self, *, request_id: str = "", deadline_ms: float = DEADLINE_MS) -> admin_pb2.PlanReply:
+        """Give the cluster up, and put its metadata into the object store."""
+        return await self._change(ExportRequest(), False, request_id, deadline_ms)
 
     async def _change(self, asked: Request, dry_run: bool, request_id: str, deadline_ms: float) -> admin_pb2.PlanReply:
         """Say who asks, and under which request id, so that a repeat is applied once."""

@@ -38,6 +38,7 @@ class Agreement:
         self._shadow = Machine()  # a replica that starts from a snapshot all the time
         self._restored = 0
         self._begins = False
+        self._unseen = 0  # the revision up to which the shadow has commands that nobody was seen to apply
         self.leases_held = 0  # how often a lease was looked at when its holder was failed over
 
     def watch(self, name: str, machine: Machine) -> None:
@@ -62,15 +63,23 @@ class Agreement:
         """All replicas begin again from a backup: another history follows, and the shadow joins it."""
         self._did, self._whole, self._owners, self._next_token, self._begins = {}, {}, {}, 0, True
 
+    def goes_on_from(self, machine: Machine) -> None:
+        """A cluster begins with this state. The last record of its standalone may be durable, and never applied."""
+        state = machine.state
+        if state.revision > self._shadow.state.revision:
+            self._shadow, self._unseen, self._next_token = Machine(), state.revision, state.next_token
+            self._shadow.restore(list(machine.snapshot()))
+            self._owners = {region_id: (region.lane, region.epoch) for region_id, region in state.regions.items()}
+
     def applied(self, name: str, machine: Machine, outcome: Outcome, command: bytes) -> None:
         """Hold what a command did against what it did elsewhere."""
         state, revision = machine.state, outcome.revision
         did = _digest((outcome, state.next_token))
-        if revision not in self._did:
+        if revision not in self._did and revision > self._unseen:
             self._did[revision] = did
             self._shadowed(machine, outcome, command)
             self._first(outcome, state, command)
-        elif self._did[revision] != did:
+        elif self._did.setdefault(revision, did) != did:
             self._world.fail(f"{name}: {outcome.kind} at revision {revision} did something else than elsewhere")
         if revision % WHOLE_EVERY == 0:
             whole = _digest(list(machine.snapshot()))

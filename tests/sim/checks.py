@@ -184,7 +184,8 @@ class Checks:
         return found
 
     def _newest(self) -> ClusterState:
-        return max((h.service.machine.state for h in self._world.metasrvs if h.up), key=lambda s: s.revision)
+        states = (h.service.machine.state for h in self._world.metasrvs if h.up)
+        return max(states, key=lambda s: s.revision, default=Machine().state)
 
     def astray(self) -> list[str]:
         """What a datanode holds that the state gives to nobody or another, or does not serve though it is given it.

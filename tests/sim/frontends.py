@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from groundwork.client.routes import RouteClient
+from groundwork.core.errors import MetasrvError
 from metasrv_frontend.metrics import Metrics
 from metasrv_frontend.regions.datanodes import Datanodes
 from metasrv_frontend.regions.owners import Owners
@@ -69,9 +70,13 @@ class FrontendHost(Host):
 
         def done(task: "asyncio.Task[T]") -> None:
             self._asked.pop(answer, None)
-            if answer.done() or task.cancelled():
+            if task.cancelled():
                 return
             error = task.exception()
+            if answer.done():  # its user has given up
+                if error is not None and not isinstance(error, MetasrvError):
+                    raise error
+                return
             if error is not None:
                 answer.set_exception(error)
             else:

@@ -260,10 +260,7 @@ class MetasrvHost(ReplicaHost):
                 election_ms_min=TIMING.election_ms_min, election_ms_max=TIMING.election_ms_max,
                 append_period_ms=APPEND_PERIOD_MS, limits=world.sizes.raft, rejoin=rejoin,
             )  # fmt: skip
-            world.checks.watch(self.name, machine)
-            thread = SimLogThread(self.disk)
-            fatal = self.fatal(process)
-            raft = EmbeddedRaft(told, machine, registry=registry, disk=self.disk, thread=thread, fatal=fatal)
+            raft = self.raft(process, told, machine, registry)
             raft.register(server)
             return raft
 
@@ -274,6 +271,14 @@ class MetasrvHost(ReplicaHost):
         self.flipped = self.told_to_rejoin = False
         await service.failed()
         return "stopped"
+
+    def raft(
+        self, process: SimProcess, config: RaftConfig, machine: StateMachine, registry: CollectorRegistry
+    ) -> EmbeddedRaft:
+        """Its consensus, on the simulated disk, with the checkers on its machine."""
+        self.world.checks.watch(self.name, machine)
+        thread, fatal = SimLogThread(self.disk), self.fatal(process)
+        return EmbeddedRaft(config, machine, registry=registry, disk=self.disk, thread=thread, fatal=fatal)
 
 
 class DatanodeHost(Host):

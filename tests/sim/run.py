@@ -58,9 +58,13 @@ def one(seed: int, trace: Path | None = None) -> Report:
     from tests.sim.changing import ChangingTables, is_of_changes
     from tests.sim.standalones import Standalones, is_of_standalones
     from tests.sim.stores_alone import StoresAlone
+    from tests.sim.transitions import Transitions, is_of_transitions
     from tests.sim.world import World
 
-    kinds = {Standalones: is_of_standalones(seed), ChangingTables: is_of_changes(seed), StoresAlone: seed % 10 == 2}
+    kinds = {
+        Standalones: is_of_standalones(seed), ChangingTables: is_of_changes(seed), StoresAlone: seed % 10 == 2,
+        Transitions: is_of_transitions(seed),
+    }  # fmt: skip
     kind = next((one for one, is_it in kinds.items() if is_it), World)
     began_s = time.process_time()
     gc.disable()

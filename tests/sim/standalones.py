@@ -59,9 +59,9 @@ class Machine(DatanodeHost, FrontendHost, MetasrvHost):
 
     whole: Standalone | None = None
 
-    def __init__(self, world: "Standalones", number: int) -> None:
+    def __init__(self, world: World, number: int, records_max: int) -> None:
         super().__init__(world, f"machine-{number}", number)
-        self.node_id, self._records_max = "dn-1", world.records_max
+        self.node_id, self._records_max = "dn-1", records_max
 
     @property
     def replica_address(self) -> str:
@@ -132,8 +132,8 @@ class Standalones(World):
         chance = random.Random(f"{seed}/standalones")
         self.both: list[Machine] = []
         super().__init__(seed, chance.uniform(5, 20), "standalone")
-        self.records_max = chance.choice((2, 8, 500))
-        self.both = [Machine(self, 1), Machine(self, 2)]
+        records_max = chance.choice((2, 8, 500))
+        self.both = [Machine(self, 1, records_max), Machine(self, 2, records_max)]
         self._are(self.both)
         for machine in self.both:
             machine.faults.latency_ms = self.latency_ms

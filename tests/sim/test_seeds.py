@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.effort import SEEDS
-from tests.sim import changing, standalones
+from tests.sim import changing, standalones, transitions
 from tests.sim.cramped import FIRST_SEED, LAST_DIGIT
 from tests.sim.run import Report
 
@@ -70,6 +70,15 @@ def test_tables_that_are_altered_and_dropped_show_what_was_written() -> None:
     assert {f"python -m tests.sim.run --seed {r.seed}": r.failures[:4] for r in reports if r.failures} == {}
     for mark in ("table_altered", "table_dropped", "changed_table_compared"):
         assert sum(r.marks.get(mark, 0) for r in reports) >= 10, mark
+
+
+@pytest.mark.slow
+def test_nothing_acknowledged_is_lost_where_a_standalone_becomes_a_cluster_and_back() -> None:
+    """P1, P2: rows and tables outlive each transition, the metadata have one owner, and one of the two forms starts."""
+    reports = _run(FIRST_SEED + transitions.LAST_DIGIT, 8, step=10)
+    assert {f"python -m tests.sim.run --seed {r.seed}": r.failures[:4] for r in reports if r.failures} == {}
+    for mark in ("became_a_cluster", "became_a_standalone"):
+        assert sum(r.marks.get(mark, 0) for r in reports) >= 8, mark
 
 
 @pytest.mark.long

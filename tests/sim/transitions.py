@@ -34,8 +34,9 @@ LAST_DIGIT = 1
 STEP_S = 40.0  # for the transition that is under way when the faults end, with all the operator's own pauses
 HOUR_MS = 3_600_000
 TABLES_MAX = 8
+GIVEN_UP = "were given up by `metactl meta export`"
 # Why a program may refuse to start: the other form has the metadata.
-REFUSALS = ("a cluster lives there", "whose metadata is on the disks", "were given up by `metactl meta export`")
+REFUSALS = ("a cluster lives there", "whose metadata is on the disks", GIVEN_UP)
 
 
 def is_of_transitions(seed: int) -> bool:
@@ -204,7 +205,11 @@ class Transitions(World):
         for host in self._plot.sample(self._cluster, len(self._cluster)):
             await asyncio.sleep(self._plot.uniform(0.0, within_s / 3))
             self._enable(host)
-        while not any(map(_leads, self._replicas)):  # noqa: ASYNC110  he looks again and again
+        ended = len(self._replicas[0].ends)
+        while not any(map(_leads, self._replicas)):
+            if any(GIVEN_UP in how for how in self._replicas[0].ends[ended:]):  # that says to start the standalone
+                ended = len(self._replicas[0].ends)
+                self._enable(self._standalone)
             await asyncio.sleep(0.1)
         self._is_cluster = True
         self.trace.marks["became_a_cluster"] += 1

@@ -74,7 +74,7 @@ class RunningCluster:
         if self._clock.now_ms() - self._routes.led_ms > STALL_MS:
             for _ in self._routes.calls.addresses[1:]:
                 self._routes.calls.prefer_next()
-                reply = max(reply, await self._tables(), key=lambda one: one.revision)
+                reply = max(reply, await self._tables(asks_leader=False), key=lambda one: one.revision)
         if reply.closed:
             raise BadInput("--metasrv", "this cluster was given up, and its tables go on elsewhere: do this there")
         self._listed = reply.revision
@@ -83,11 +83,11 @@ class RunningCluster:
             {told.name: database_from_wire(told) for told in reply.databases},
         )
 
-    async def _tables(self) -> catalog_pb2.ListTablesReply:
+    async def _tables(self, asks_leader: bool = True) -> catalog_pb2.ListTablesReply:
         """Of a replica that is not behind the routes: one that has just started has an older state, or none."""
         revision, until_ms = self._routes.revision, self._clock.now_ms() + ASK_MS
         while True:
-            reply = await self._routes.calls.tables(ASK_MS)
+            reply = await self._routes.calls.tables(ASK_MS, asks_leader=asks_leader)
             if reply.revision >= min(revision, self._routes.revision or revision):  # a cluster may be set back
                 return reply
             if self._clock.now_ms() > until_ms:

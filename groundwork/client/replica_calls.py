@@ -32,6 +32,7 @@ ATTEMPT_MS_MAX = 6_000
 HEDGE_MS = 400
 ALONE_MS = 3_000  # of an attempt beside which no other may run: the next replica would perhaps do it at once
 OTHERS_MS = 1_500  # a leader waits half a second for the status of a replica that is cut off
+OLD_MS = 10_000  # for so long a replica of release 0.5 is not asked for the newest revision again
 RETRY_MS_MIN = 25
 RETRY_MS_MAX = 1_000
 SILENT_MS_MIN = 1_000  # a replica that had less time to answer may only be busy
@@ -82,6 +83,7 @@ class ReplicaCalls:
         self._tls = tls
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._preferred = 0
+        self._old_until_ms = -math.inf
         if transport_in_use() is None:
             look_up_early(self.addresses)
 
@@ -221,13 +223,15 @@ class ReplicaCalls:
         others = await asyncio.gather(*(led(at) for at in range(len(self.addresses)) if at != self._preferred))
         return next(filter(None, others), first)
 
-    async def tables(self, deadline_ms: float) -> catalog_pb2.ListTablesReply:
+    async def tables(self, deadline_ms: float, *, asks_leader: bool = True) -> catalog_pb2.ListTablesReply:
         """All tables and databases as of one revision. The deadline is that of each part. Raises as call() does.
 
         Where a leader is in reach, they have every change that was acknowledged before the call.
         """
         request = catalog_pb2.ListTablesRequest(sender=self.sender, in_parts=True)
-        request.sender.revision = max(self.sender.revision, await self.newest_revision(min(deadline_ms, OTHERS_MS)))
+        if asks_leader:
+            newest = await self.newest_revision(min(deadline_ms, OTHERS_MS))
+            request.sender.revision = max(self.sender.revision, newest)
         known: dict[int, types_pb2.Table] = {}
         for _ in range(PARTS_MAX):
             part = await self.call(lambda c: catalog_pb2_grpc.CatalogStub(c).ListTables, request, deadline_ms)
@@ -244,12 +248,16 @@ class ReplicaCalls:
         """That of the leader; 0 where none says it. Each replica is asked once: an outage is not waited out."""
         request = catalog_pb2.ListTablesRequest(sender=self.sender, in_parts=True, only_newest_revision=True)
         until, preferred = self.clock.now_ms() + within_ms, self._preferred
+        if self.clock.now_ms() < self._old_until_ms:
+            return 0
         try:
             reply = await self._ask_all(lambda c: catalog_pb2_grpc.CatalogStub(c).ListTables, request, until, True)
         except _NoneAnswered:
             raise_if_cancelled()
             self._preferred = preferred  # a backup asks one after the other then
             return 0
+        if reply.tables:  # of release 0.5, which makes sure of nothing, and sends megabytes each time
+            self._old_until_ms = self.clock.now_ms() + OLD_MS
         return reply.revision
 
     async def events(

@@ -74,15 +74,15 @@ async def cluster_of(store: ObjectStore, new: str) -> str:
     try:
         found = await store.get(FIRST)
     except NotFound:
+        if not (begun or new):
+            return new
+        # An export puts record 1 before the first. The first is read again, since another may have begun just now.
+        if await listed_in(store, LOG, _key(1)) and (await store.get_many([FIRST]))[0] is None:
+            raise BadInput("object_store", f"it lacks {FIRST}, and has later records: {PUT_BACK}") from None
         if begun:
             raise BadInput(
                 "object_store", "it holds a cluster whose metadata is on the disks of its metasrv: name an empty folder"
             ) from None
-        if not new:
-            return new
-        # The first one is asked for again, since another standalone may have begun just now.
-        if await listed_in(store, LOG) and (await store.get_many([FIRST]))[0] is None:
-            raise BadInput("object_store", f"it lacks {FIRST}, and has later records: {PUT_BACK}") from None
         try:
             await store.create(FIRST, encode(Record(Kind.BEGIN, new)))
         except AlreadyExists:

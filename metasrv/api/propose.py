@@ -115,6 +115,12 @@ class Proposer:
                 raise Unknown(f"it would be refused ({refused}), but that could not be logged: {error}") from error
         return await answer()  # as a repeat of what was carried out
 
+    async def confirm(self) -> int:
+        """The term, as Consensus.confirm. Raises Unknown with the reason where the log is known to be held up."""
+        if why := self.consensus.leadership().why_none:
+            raise Unknown(why)
+        return await self.consensus.confirm()
+
     async def answer_as_leader(self, request_id: str, answer: Callable[[], Awaitable[R]]) -> R:
         """What `answer` returns or raises. Where that request is not in the log, it is made sure who leads first.
 
@@ -123,7 +129,7 @@ class Proposer:
         term = self.consensus.leadership().term
 
         async def check() -> None:
-            if request_id not in self._machine.state.answers and await self.consensus.confirm() != term:
+            if request_id not in self._machine.state.answers and await self.confirm() != term:
                 raise NotLeader(None)
 
         try:

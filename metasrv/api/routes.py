@@ -29,7 +29,7 @@ class Routes(RoutesServicer):
         self._machine, self._consensus, self._forwarder = parts.machine, parts.consensus, parts.forwarder
         self._feeds, self._news, self._metrics = parts.feeds, parts.feeds.routes, parts.metrics
         self._clock, self._frontends = parts.clock, parts.frontends
-        self._require_state = parts.require_state
+        self._require_state, self._proposer = parts.require_state, parts.proposer
         self._arrivals = Slices(TOLD_IN_A_TURN)  # all watchers of a replica that was lost come at once
         self._suspects_of = (0, 0), list[str]()  # by generation and revision
 
@@ -55,7 +55,7 @@ class Routes(RoutesServicer):
         """A leader that was replaced lacks what its successor has made. Raises NotLeader."""
         state = self._machine.state
         if not request.table or state.table_named(request.table, request.database or DATABASE) is None:
-            await self._consensus.confirm()
+            await self._proposer.confirm()
         return await self._get(request)
 
     async def _get(self, request: routes_pb2.RoutesRequest) -> routes_pb2.RoutesReply:

@@ -116,7 +116,7 @@ class Catalog(CatalogServicer):
         return await self._forwarder.run(request, context, here, there)
 
     async def _newest(self, _: catalog_pb2.ListTablesRequest) -> catalog_pb2.ListTablesReply:
-        await self._proposer.consensus.confirm()
+        await self._proposer.confirm()
         return catalog_pb2.ListTablesReply(revision=self._machine.state.revision)
 
     async def _list(self, request: catalog_pb2.ListTablesRequest) -> catalog_pb2.ListTablesReply:

@@ -363,7 +363,12 @@ class Selects:
             text = ViewText(name.database or asker.session.database, view.name, read.text)
             first = [text, *(other for other in query.views if other != text)]
             return await self._with_named(replace(query, views=tuple(first)), read)
-        table = await self._catalog.table(name, asker.session, asker.until_ms)
+        try:
+            table = await self._catalog.table(name, asker.session, asker.until_ms)
+        except QueryFailed:
+            if self._catalog.view(name, asker.session) is None:
+                raise
+            return await self._with_missing(query, name, asker)  # the view was heard of while metasrv was asked
         if any(table.table_id == known.table_id for known in query.tables):
             raise NoSuchTable(name)
         return replace(query, tables=(*query.tables, table))

@@ -178,6 +178,7 @@ class CatalogClient:
         )
         event = routes_pb2.RoutesEvent(dropped_table_ids=[reply.table.table_id] if reply.table.table_id else [])
         self._tell(self.cache.apply_event(event))
+        self.cache.newest = max(self.cache.newest, reply.revision)
         if held and table_id in (0, held.table_id):  # the answer to a second attempt names no table
             self.cache.free_name(held, reply.revision)
 

@@ -208,6 +208,8 @@ class RouteClient(CatalogClient):
         request = routes_pb2.RoutesRequest(
             sender=self.calls.sender, table=table, region_ids=region_ids, database=database
         )
+        if table and self.table(table, database) is None:  # a replica that lags may name a table that has lost the name
+            request.sender.revision = max(request.sender.revision, self.cache.newest)
         try:
             reply = await self.calls.call(lambda channel: routes_pb2_grpc.RoutesStub(channel).Get, request, deadline_ms)
         except Refused as refused:

@@ -22,6 +22,7 @@ class RouteCache:
 
     def __init__(self) -> None:
         self.generation = self.revision = 0
+        self.newest = 0  # the highest revision of any answer; the watch may not have come so far
         self._tables: dict[int, Table] = {}
         self._as_of: dict[int, int] = {}  # table id -> revision of the newest answer that had it
         self._gone: dict[int, None] = {}  # the last dropped table ids: an answer of a replica that lags may have them
@@ -49,6 +50,7 @@ class RouteCache:
 
     def put_databases(self, revision: int, databases: Iterable[types_pb2.Database]) -> None:
         """Take in an answer that names all of them."""
+        self.newest = max(self.newest, revision)
         if revision > self._databases[0]:
             self._databases = revision, {told.name: database_from_wire(told) for told in databases}
 
@@ -93,6 +95,7 @@ class RouteCache:
         self, revision: int, tables: Iterable[types_pb2.Table], routes: Iterable[types_pb2.Route] = ()
     ) -> set[int]:
         """Take in an answer about some tables and routes; the ids of the regions whose route changed."""
+        self.newest = max(self.newest, revision)
         for table in tables:
             self._put_table(revision, table_from_wire(table))
         changed = set()
@@ -126,7 +129,7 @@ class RouteCache:
 
     def reset_revision(self) -> None:
         """Accept snapshots of any revision again: every replica is behind what is held (a start from backup)."""
-        self.revision = 0
+        self.revision = self.newest = 0
         self._as_of = dict.fromkeys(self._as_of, 0)
         self._databases = (0, self._databases[1])
 

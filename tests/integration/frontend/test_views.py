@@ -1,6 +1,7 @@
 """Views: kept by metasrv, read through the regions of the tables below them, and listed beside tables."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -152,3 +153,19 @@ async def test_a_column_in_a_subquery_stays_with_its_table(tmp_path: Path) -> No
         assert await w.rows(f"CREATE VIEW kept AS {made}; SELECT * FROM kept") == [["a"]]
         assert (await w.sql("ALTER TABLE archive.cpu RENAME COLUMN host TO name")).status_code == 200
         assert (await w.sql("SELECT * FROM kept")).status_code == 400
+
+
+async def test_a_view_that_is_heard_of_while_metasrv_is_asked_is_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The SELECT was refused with the words that a view "can be read and dropped, no more"."""
+    async with cluster(tmp_path) as c:
+        w, refresh = c.world, c.world.frontend.routes.refresh
+
+        async def overtaken(*asked: Any, **options: Any) -> Any:
+            found = await refresh(*asked, **options)
+            assert (await w.sql("CREATE VIEW late AS SELECT 1 AS one")).is_success
+            return found
+
+        monkeypatch.setattr(w.frontend.routes, "refresh", overtaken)
+        assert await w.rows("SELECT one FROM late") == [[1]]

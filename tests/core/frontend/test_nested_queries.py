@@ -19,7 +19,7 @@ from tests.dashboard_queries import DashboardQueries
 from tests.nested_queries import NestedQueries
 from tests.questions import Answer, plain
 
-QUERIES = 500  # of one test
+QUERIES = 250  # in one test: twice as many took longer than a test may, where workers share slow cores
 _SORTED = re.compile(r"ORDER BY [^()]*$")
 _FIRST_OR_LAST = re.compile(r"\b(first|last)_value(?=\([\w.]+ ORDER BY)")  # as aggregates
 FIELDS: dict[str, list[Any]] = {
@@ -62,7 +62,7 @@ def answers(sql: str) -> list[Answer]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(0, 4 * QUERIES, QUERIES))
+@pytest.mark.parametrize("first", range(0, 8 * QUERIES, QUERIES))
 @pytest.mark.parametrize("queries", [NestedQueries, DashboardQueries])
 def test_any_nested_query(queries: type[NestedQueries], first: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such queries showed that the engine kept totals which a condition left out, and lost pairs of nulls in joins."""

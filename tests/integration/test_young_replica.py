@@ -35,12 +35,15 @@ async def test_a_backup_asks_a_replica_that_has_the_tables() -> None:
             await routes.stop()
 
 
-async def test_a_backup_does_not_believe_a_replica_that_is_cut_off() -> None:
+@pytest.mark.parametrize("one_leads", [True, False])
+async def test_a_backup_does_not_believe_a_replica_that_is_cut_off(one_leads: bool) -> None:
     """P1: it tells routes and tables as they were long ago, and the others have a table that was made since."""
     async with replica() as grown, replica() as cut_off:
         cut_off.consensus.set_leader(False)
         lane = Lane("dn-1", await grown.register("dn-1"), 0)
         await grown.proposer.commit(commands.CreateTable(name="cpu", columns=COLUMNS, lanes=(lane,), placement=(0,)))
+        if not one_leads:
+            grown.consensus.set_leader(False)
         routes = RouteClient([cut_off.address, grown.address], CLUSTER_ID, None, grown.clock)
         cluster = RunningCluster(routes, None, grown.clock, "backup", lambda _: None)
         await routes.start()

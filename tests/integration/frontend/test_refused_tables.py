@@ -139,9 +139,11 @@ async def test_t22_a_replica_that_is_behind_brings_no_dropped_table_back() -> No
         [(region_id, region)] = leader.machine.state.regions.items()
         await leader.proposer.commit(commands.Reports(items=(Closed("dn-1", incarnation, region_id, region.epoch),)))
         async with client([leader.address, behind.address]) as routes:
-            routes.calls.prefer(behind.address)
-            assert await routes.refresh("cpu") is None
-            assert routes.table("cpu") is None
+            for newest in (routes.cache.newest, 0):  # 0: the watch tells of the drop while the question is on its way
+                routes.cache.newest = newest
+                routes.calls.prefer(behind.address)
+                assert await routes.refresh("cpu") is None
+                assert routes.table("cpu") is None
 
 
 @pytest.mark.slow

@@ -109,7 +109,7 @@ class Metasrv:
         return done
 
     def keep_up(self) -> None:
-        """From now on no replica answers that lacks what the leader has now. One that is cut off would, for ever."""
+        """Accept answers only from replicas that have what the leader has now. One that is cut off stays behind."""
         self.sender.revision = max(self.sender.revision, self._run(self._calls.newest_revision(OTHERS_MS)))
 
     def explain(self, node_id: str = "", region_id: int = 0) -> admin_pb2.ExplainReply:

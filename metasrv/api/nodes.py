@@ -166,7 +166,7 @@ class Nodes(NodesServicer):
         sender = request.sender
         node = self._machine.state.nodes.get(sender.node_id)
         if node is None or node.incarnation < sender.incarnation:  # it may have registered with a later leader
-            await self._proposer.consensus.confirm()
+            await self._proposer.confirm()
         if node is None:
             raise Refused("not_found", f"no datanode {sender.node_id!r} is registered")
         if node.incarnation == sender.incarnation:

@@ -210,7 +210,7 @@ class Catalog(CatalogServicer):
 
     async def _widen(self, request: catalog_pb2.WidenTableRequest) -> catalog_pb2.TableReply:
         if not request.columns:  # a DELETE asks so which table has a name, and a leader may have been replaced
-            await self._proposer.consensus.confirm()
+            await self._proposer.confirm()
         answered = self._machine.state.done(request.request_id)
         if answered is not None:  # the table or the column may have been changed since
             return self._reply(self._machine.state.tables.get(answered.value), request.name)

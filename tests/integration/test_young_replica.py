@@ -114,3 +114,16 @@ async def test_backups_and_restores_end_where_the_cluster_has_left() -> None:
         finally:
             await cluster.close()
             await routes.stop()
+
+
+async def test_a_leader_whose_log_is_held_up_says_why() -> None:
+    """It cannot make sure that a table is missing. It let the question wait, and the caller never heard the reason."""
+    async with replica() as held_up:
+        held_up.consensus.set_leader(True, why_none="its store does not answer")
+        routes = RouteClient([held_up.address], CLUSTER_ID, None, held_up.clock)
+        try:
+            with pytest.raises(Unknown, match="its store does not answer"):
+                await routes.refresh("none", deadline_ms=1_000)
+            assert not (await routes.calls.tables(5_000)).tables
+        finally:
+            await routes.stop()

@@ -23,7 +23,6 @@ from metasrv_frontend.core.pushdown import Need, Read
 from metasrv_frontend.core.rows import partitions_of_batch, split
 from tests.sim.clients import DEADLINE_MS, GONE_S, READ_MS
 from tests.sim.clock import SimClock
-from tests.sim.cramped import FIRST_SEED
 from tests.sim.frontends import FrontendGone, FrontendHost
 from tests.sim.hosts import CLUSTER, DatanodeHost
 from tests.sim.processes import SimProcess
@@ -49,11 +48,6 @@ class Row(NamedTuple):
     key: str
     time: int
     tag: str = ""
-
-
-def is_of_changes(seed: int) -> bool:
-    """One of ten, among the seeds that no test and no page names for something else."""
-    return seed >= FIRST_SEED and seed % 10 == LAST_DIGIT
 
 
 class Model:

@@ -55,17 +55,17 @@ def fixed_hashes() -> None:
 
 def one(seed: int, trace: Path | None = None) -> Report:
     """Run one history; its trace goes to a file."""
-    from tests.sim.changing import ChangingTables, is_of_changes
-    from tests.sim.standalones import Standalones, is_of_standalones
+    from tests.sim import changing, standalones, transitions
+    from tests.sim.cramped import FIRST_SEED
     from tests.sim.stores_alone import StoresAlone
-    from tests.sim.transitions import Transitions, is_of_transitions
     from tests.sim.world import World
 
-    kinds = {
-        Standalones: is_of_standalones(seed), ChangingTables: is_of_changes(seed), StoresAlone: seed % 10 == 2,
-        Transitions: is_of_transitions(seed),
-    }  # fmt: skip
-    kind = next((one for one, is_it in kinds.items() if is_it), World)
+    kinds: dict[int, type[World]] = {2: StoresAlone}  # by the last digit of the seed
+    if seed >= FIRST_SEED:  # tests and pages name lower seeds, and these stay the histories that they were
+        kinds[transitions.LAST_DIGIT] = transitions.Transitions
+        kinds[changing.LAST_DIGIT] = changing.ChangingTables
+        kinds[standalones.LAST_DIGIT] = standalones.Standalones
+    kind = kinds.get(seed % 10, World)
     began_s = time.process_time()
     gc.disable()
     try:

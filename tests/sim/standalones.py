@@ -20,7 +20,6 @@ from groundwork.runtime.process import Serving
 from metactl.local.standalone import Standalone
 from metasrv.config import MetasrvConfig
 from metasrv.service import Service
-from tests.sim.cramped import FIRST_SEED
 from tests.sim.frontends import FrontendHost
 from tests.sim.history import Bound
 from tests.sim.hosts import TIMING, DatanodeHost, Host, MetasrvHost, NoHttp
@@ -32,11 +31,6 @@ REPLICA = "metasrv-1"
 # A second for the start, two beats and a tick to be heard and judged, one for seal, claim, replay and the new route,
 # and one for what had backed off. Nobody is elected, and nobody waits for a lease.
 STARTED = Bound(1.0 + 2 * 0.9 + 0.1 + 1.0 + 1.0, "all faults had ended")
-
-
-def is_of_standalones(seed: int) -> bool:
-    """One of ten, among the seeds that no test and no page names for something else."""
-    return seed >= FIRST_SEED and seed % 10 == LAST_DIGIT
 
 
 class Part:

@@ -20,7 +20,6 @@ from metasrv.core.machine import Machine as Metadata
 from metasrv.core.replicated.audit import Outcome
 from metasrv.growth import GrownRaft
 from tests.sim.clients import COLUMNS
-from tests.sim.cramped import FIRST_SEED
 from tests.sim.disk import SimLogThread
 from tests.sim.frontends import FrontendGone, FrontendHost
 from tests.sim.hosts import DatanodeHost, Host, MetasrvHost
@@ -37,11 +36,6 @@ TABLES_MAX = 8
 GIVEN_UP = "were given up by `metactl meta export`"
 # Why a program may refuse to start: the other form has the metadata.
 REFUSALS = ("a cluster lives there", "whose metadata is on the disks", GIVEN_UP)
-
-
-def is_of_transitions(seed: int) -> bool:
-    """One of ten, among the seeds that no test and no page names for something else."""
-    return seed >= FIRST_SEED and seed % 10 == LAST_DIGIT
 
 
 class Service(Host):
@@ -87,6 +81,7 @@ class Replica(Service, MetasrvHost):
             if not machine.state.closed:
                 self.world.checks.agreement.goes_on_from(machine)
 
+        # As in Checks.watch(), the real methods run, and the checkers look on.
         machine.apply, machine.restore = apply, begins  # type: ignore[method-assign,assignment]
         raft = GrownRaft(config, machine, self.world.store_of(self, process), self.clock, registry, self.cluster, 1)
         raft._disk, raft._thread, raft._fatal = self.disk, SimLogThread(self.disk), self.fatal(process)
